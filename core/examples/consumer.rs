@@ -3,7 +3,7 @@
 //!
 //! Run it with `cargo run -p blockdb --example consumer`.
 
-use blockdb::{CollectionOptions, Db, LogBound, Model, Result, doc};
+use blockdb::{CollectionOptions, Commit, Db, LogBound, Model, Result, doc};
 use serde::{Deserialize, Serialize};
 
 #[derive(Deserialize)]
@@ -29,10 +29,13 @@ fn catch_up(db: &Db) -> Result<i64> {
     // `changes` ends at the present, while `watch` would wait for further records. Without a cursor, the read begins at
     // the first record.
     let start_bound = LogBound::parse_optional(total.cursor.as_deref())?;
-    for record in db.collection("orders").changes(start_bound, None)? {
-        let record = record?;
-        total.cents += record.document.deserialize::<Order>()?.cents;
-        total.cursor = Some(record.cursor());
+    for commit in blockdb::commits(db.collection("orders").changes(start_bound, None)?) {
+        // Erased orders stay in this total. A copy of the orders would apply the removals of the commit first.
+        let Commit { records, cursor, .. } = commit?;
+        for record in records {
+            total.cents += record.document.deserialize::<Order>()?.cents;
+        }
+        total.cursor = Some(cursor);
     }
 
     // This fails with `precondition_failed` if another consumer has stored a total meanwhile.

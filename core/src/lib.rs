@@ -107,13 +107,13 @@ pub use api::operation::erasure::{DueRecords, Erased, HoldInfo};
 #[doc(inline)]
 pub use api::{
     AgainstReport, BlockInfo, BulkCause, BulkError, BulkResult, Checked, Collection,
-    CollectionInfo, CommitInfo, Cosigned, Db, DeclaredCollection, Event, Events, Explain,
-    FieldChanges, Find, FindQuery, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds,
-    KeyedDocument, LogBound, LogPosition, Model, ModelChange, ObservedCheckpoint, OperationList,
-    OperationResult, OperationResults, Page, Record, RecordRef, Records, RequestId, Scan,
-    SchemaInfo, Stopper, SubjectOptions, Transaction, TransactionCollection, TransactionFind,
-    Trust, VerifiedLeaf, VerifiedLeaves, Watch, Witness, WitnessReply, WrittenInfo, check,
-    check_with, unpack,
+    CollectionInfo, Commit, CommitInfo, Cosigned, Db, DeclaredCollection, Event, Events, Explain,
+    FeedItem, FeedQuery, FeedScope, FieldChanges, Find, FindQuery, IndexInfo, InsertMany,
+    IntoFilter, IntoItem, KeyBounds, KeyedDocument, LogBound, LogPosition, Model, ModelChange,
+    ObservedCheckpoint, OperationList, OperationResult, OperationResults, Page, Record, RecordRef,
+    Records, Removal, RemovalKind, RequestId, Scan, SchemaInfo, Stopper, SubjectOptions,
+    Transaction, TransactionCollection, TransactionFind, Trust, VerifiedLeaf, VerifiedLeaves,
+    Watch, Witness, WitnessReply, WrittenInfo, check, check_with, commits, unpack,
 };
 #[cfg(feature = "client")]
 #[doc(inline)]

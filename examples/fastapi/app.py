@@ -123,7 +123,7 @@ async def new_transfers(
     after: str | None = None,
     last_event_id: Annotated[str | None, Header()] = None,
 ) -> AsyncIterator[aio.Watch[Transfer]]:
-    async with ledger.transfers.watch(after=last_event_id or after) as watch:
+    async with ledger.transfers.watch(after=last_event_id or after or "now") as watch:
         yield watch
 
 
@@ -131,8 +131,11 @@ async def new_transfers(
 async def feed(
     watch: Annotated[aio.Watch[Transfer], Depends(new_transfers)],
 ) -> AsyncIterator[ServerSentEvent]:
-    async for record in watch:
-        yield ServerSentEvent(id=record.cursor, data={"key": record.key, **record})
+    async for item in watch:
+        if isinstance(item, blockdb.Removal):
+            yield ServerSentEvent(id=item.cursor, event="removal", data={"keys": item.gone_keys})
+        else:
+            yield ServerSentEvent(id=item.cursor, data={"key": item.key, **item})
 
 
 @app.get("/transfers/{key}/receipt")

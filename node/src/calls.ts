@@ -5,6 +5,7 @@
 import { inspect, types } from 'node:util'
 import { checkOptions } from './arguments.js'
 import { errorAfter, invalid } from './errors.js'
+import { CommitBuilder, type CommitOf } from './events.js'
 import { Feed } from './feed.js'
 import { checkFinished, checkQueriesRead } from './functions.js'
 import { iteratorsIn, readAhead } from './lazy.js'
@@ -146,6 +147,16 @@ export class Results<T> implements AsyncIterable<T> {
   /** @internal `JSON.stringify` would write `{}`, which looks like an empty result. */
   toJSON(): never {
     throw invalid('a query has not read its records yet; await its all()')
+  }
+}
+
+/** The items of a feed up to the present. */
+export class Changes<T> extends Results<T> {
+  /** Returns whole transactions and batches instead of single items. */
+  async *commits(): AsyncGenerator<CommitOf<T>, void, undefined> {
+    const builder = new CommitBuilder<T>()
+    for await (const page of this.pages()) yield* page.flatMap(item => builder.add(item) ?? [])
+    builder.finish()
   }
 }
 
@@ -342,6 +353,7 @@ export const line: Line<'async'> = {
   hold,
   holdAny,
   found: (request, read) => new Results(request, read),
+  replayed: (request, read) => new Changes(request, read),
   following: (request, read) => new Feed(request, read),
   insertMany,
   transact,

@@ -24,6 +24,7 @@ import {
   type Answer,
   type BoundNaming,
   type Following,
+  type Replayed,
   type Found,
   getOrInsertSteps,
   type Given,
@@ -105,21 +106,24 @@ import {
   SEARCH,
   type SearchOptions,
 } from './queries.js'
+import { type FeedEvent, type FeedRecord, itemOf, readEvent, type Removal } from './events.js'
 import type { Reader } from './reader.js'
 import {
   type BulkResult,
   type Document,
-  type FeedEvent,
-  type FeedRecord,
   type Item,
-  readEvent,
-  readFeedRecord,
   readRecord,
   type Record,
   type Writable,
 } from './records.js'
 import { hideInChange } from './shown.js'
 import { type Begin, update } from './update.js'
+import {
+  changesArguments,
+  type ChangesOptions,
+  watchArguments,
+  type WatchOptions,
+} from './feed-options.js'
 import { type Argument, Encoded } from './writer.js'
 
 const PAGE_RECORDS_DEFAULT = 100
@@ -216,7 +220,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
 
   #readEvent(answer: Reader): FeedEvent<D> {
     const event = readEvent<D>(answer)
-    if (this.#model) parsedOrRefused(this.#model, event.record)
+    if (this.#model && event.record) parsedOrRefused(this.#model, event.record)
     return event
   }
 
@@ -520,34 +524,19 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     return this.#ask('aggregate', readGroups, args, options)
   }
 
-  /** Returns all revisions of all records in commit order, up to the present. Pass the `cursor` of one as `after` to continue. */
-  changes(
-    options: { after?: Place | null; until?: Place | null; limit?: number } & Waiting = {},
-  ): Found<M, FeedRecord<D>> {
-    const args = (limit = options.limit) => {
-      checkOptions(options, 'after', 'until', 'limit')
-      return [placeOf(options.after), placeOf(options.until), limitOf(limit)]
-    }
-    const read = (answer: Reader) => {
-      const record = readFeedRecord<D>(answer)
-      if (this.#model) parsedOrRefused(this.#model, record)
-      return record
-    }
-    return this.#line.found(limit => this.#request('changes', () => args(limit), options), read)
+  /** Returns all revisions and removals in commit order, up to the present. Pass the `cursor` of one as `after` to continue. */
+  changes<S extends string>(
+    options: ChangesOptions<D, S> & Waiting = {},
+  ): Replayed<M, FeedRecord<D> | Removal> {
+    return this.#line.replayed(
+      limit => this.#request('changes', () => changesArguments(options, limit), options),
+      answer => itemOf(this.#readEvent(answer)),
+    )
   }
 
-  /** Returns changes as they are committed, from now on or after `after`, without end. */
-  watch<S extends string>(
-    options: { after?: Place | null; filter?: Filter<D, S> } & Waiting = {},
-  ): Following<M, FeedEvent<D>> {
-    const request = this.#request(
-      'watch',
-      () => {
-        checkOptions(options, 'after', 'filter')
-        return [placeOf(options.after), options.filter && new Encoded(options.filter, true)]
-      },
-      options,
-    )
+  /** Like `changes`, but without end: returns events from now on, or after `after`. */
+  watch<S extends string>(options: WatchOptions<D, S> & Waiting = {}): Following<M, FeedEvent<D>> {
+    const request = this.#request('watch', () => watchArguments(options), options)
     return this.#line.following(request, answer => this.#readEvent(answer))
   }
 

@@ -25,7 +25,7 @@ import {
   type Answer,
   boundName,
   type Following,
-  type Found,
+  type Replayed,
   type Given,
   type Line,
   type Mode,
@@ -49,9 +49,17 @@ import {
   readResults,
 } from './operations.js'
 import { type Named, performing, readAnswer } from './perform.js'
-import { type IndexFields, type KeyField, placeOf } from './queries.js'
+import { type IndexFields, type KeyField } from './queries.js'
 import type { Reader } from './reader.js'
-import { type Document, type FeedEvent, readEvent } from './records.js'
+import { type FeedEvent, readEvent } from './events.js'
+import {
+  changesArguments,
+  type ChangesOptions,
+  type FeedOptions,
+  watchArguments,
+  type WatchOptions,
+} from './feed-options.js'
+import type { Document } from './records.js'
 import { Transaction, type TransactionOptions } from './transaction.js'
 import {
   exportArguments,
@@ -101,14 +109,6 @@ export interface DeclaredIndex<D extends object = Document, S = string, J = S> e
   'ifNotExists'
 > {
   fields: IndexFields<D, S, J>
-}
-
-/** The collections of a feed, and its beginning. */
-export interface FeedOptions {
-  /** The common prefix of the names of the collections. */
-  prefix?: string
-  /** Continue after this `cursor` of an event, or after this time. */
-  after?: string | Date | null
 }
 
 /** `T`, without being a source of its inference. The built-in `NoInfer` needs TypeScript 5.4. */
@@ -403,20 +403,23 @@ export class Database<M extends Mode = 'async'> {
     return this.#line.ask(request, readResults)
   }
 
-  /** Returns all changes of the collections whose names begin with `prefix`, from the beginning or after the cursor `after`. */
-  changes(options: FeedOptions & Waiting = {}): Found<M, FeedEvent> {
-    return this.#line.found(() => this.#feed('changes', options), readEvent<Document>)
+  /** Returns the events of the collections whose names begin with `prefix`, up to the present. */
+  changes(options: FeedOptions & ChangesOptions & Waiting = {}): Replayed<M, FeedEvent> {
+    const request = (limit?: number) =>
+      this.#feed('changes', options, () => changesArguments(options, limit, 'prefix'))
+    return this.#line.replayed(request, readEvent<Document>)
   }
 
-  /** Like `changes`, but without end: returns changes from now on, or after the cursor `after`. */
-  watch(options: FeedOptions & Waiting = {}): Following<M, FeedEvent> {
-    return this.#line.following(this.#feed('watch', options), readEvent<Document>)
+  /** Like `changes`, but without end: returns events from now on, or after `after`. */
+  watch(options: FeedOptions & WatchOptions & Waiting = {}): Following<M, FeedEvent> {
+    const request = this.#feed('watch', options, () => watchArguments(options, 'prefix'))
+    return this.#line.following(request, readEvent<Document>)
   }
 
-  #feed(operation: string, options: FeedOptions & Waiting) {
+  #feed(operation: string, options: FeedOptions & Waiting, others: () => Argument[]) {
     const args = () => {
-      checkOptions(options, 'prefix', 'after')
-      return [options.prefix ?? '', placeOf(options.after)]
+      const checked = others()
+      return [options.prefix ?? '', ...checked]
     }
     return { handle: this.#handle, operation, with: args, options }
   }

@@ -3,6 +3,7 @@
 import { performance } from 'node:perf_hooks'
 import { inspect } from 'node:util'
 import { errorAfter, invalid } from './errors.js'
+import { CommitBuilder, type CommitOf, type FeedPlace } from './events.js'
 import { checkFinishedSync, checkQueriesRead } from './functions.js'
 import { iteratorsIn, readAheadSync } from './lazy.js'
 import { checkSource, overdue, Pieces } from './import.js'
@@ -22,7 +23,7 @@ import {
 import type { Model } from './models.js'
 import type { Handle } from './native.js'
 import { Reader } from './reader.js'
-import type { BulkResult, Event } from './records.js'
+import type { BulkResult } from './records.js'
 import type { Transaction } from './transaction.js'
 import {
   feeds,
@@ -124,6 +125,16 @@ export class DirectResults<T> implements Iterable<T> {
   }
 }
 
+/** The items of a feed up to the present. */
+export class DirectChanges<T> extends DirectResults<T> {
+  /** Returns whole transactions and batches instead of single items. */
+  *commits(): Generator<CommitOf<T>, void, undefined> {
+    const builder = new CommitBuilder<T>()
+    for (const page of this.pages()) yield* page.flatMap(item => builder.add(item) ?? [])
+    builder.finish()
+  }
+}
+
 /**
  * How long a feed waits in native code at a time. Node can only end a worker that runs JavaScript, so `worker.terminate()`
  * and `process.exit()` wait this long at most.
@@ -136,6 +147,7 @@ export class DirectFeed<T> implements IterableIterator<T> {
   readonly #read: (answer: Reader) => T
   readonly #timeoutMs: number | undefined
   #ready: T[] = []
+  readonly #commits = new CommitBuilder<T>()
   /** The error of a model. The feed ends with it after the events in `#ready`. */
   #failure: Batch<T>['failure']
   #isOver = false
@@ -168,8 +180,16 @@ export class DirectFeed<T> implements IterableIterator<T> {
     if (value === undefined) {
       throw withCursor(this.#failure?.error ?? noEventWithin(this.#timeoutMs), this.#cursor)
     }
-    this.#cursor = (value as Event).cursor
+    this.#cursor = (value as FeedPlace).cursor
     return { done: false, value }
+  }
+
+  /** Returns whole transactions and batches instead of single events. */
+  *commits(): Generator<CommitOf<T>, void, undefined> {
+    for (const event of this) {
+      const commit = this.#commits.add(event)
+      if (commit) yield commit
+    }
   }
 
   /** Waits for events. Returns none after the timeout. */
@@ -181,6 +201,7 @@ export class DirectFeed<T> implements IterableIterator<T> {
       try {
         const answer = send(this.#handle, written('page', null, [waitMs])) as Reader
         const page = readFeedPage(answer, this.#read)
+        this.#cursor = page.progress ?? this.#cursor
         if (page.items.length > 0 || page.failure || (isLast && !page.hasWarned)) return page
       } catch (error) {
         // The engine takes each of these short waits for the caller's timeout.
@@ -301,6 +322,7 @@ export const line: Line<'sync'> = {
     return held(answer instanceof Reader ? null : answer)
   },
   found: (asked, read) => new DirectResults(asked, read),
+  replayed: (asked, read) => new DirectChanges(asked, read),
   following: (asked, read) => new DirectFeed(asked, read),
   insertMany,
   transact,

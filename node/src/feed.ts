@@ -1,11 +1,11 @@
 // The feed that `watch` returns in the asynchronous API.
 
 import { AbortError, type BlockDBError } from './errors.js'
+import { CommitBuilder, type CommitOf, type FeedPlace } from './events.js'
 import { countdown, RESPONSE_MS } from './limits.js'
 import { contentOf, type Request, type Waiting, written } from './line.js'
 import type { Handle } from './native.js'
 import type { Reader } from './reader.js'
-import type { Event } from './records.js'
 import { hold, itself, send, unanswered } from './requests.js'
 import {
   feeds,
@@ -25,7 +25,7 @@ import {
  * ```js
  * const feed = events.watch()
  * await feed.started
- * for await (const { record } of feed) console.log(record.key)
+ * for await (const { record } of feed) console.log(record?.key)
  * ```
  */
 export class Feed<T> implements AsyncIterableIterator<T> {
@@ -42,6 +42,7 @@ export class Feed<T> implements AsyncIterableIterator<T> {
   readonly #ending = new AbortController()
   /** Received events that were not returned yet, in reverse order. */
   #ready: T[] = []
+  readonly #commits = new CommitBuilder<T>()
   #turn: Promise<unknown> = Promise.resolve()
   #failure: Error | undefined
   #cursor: string | null
@@ -78,6 +79,14 @@ export class Feed<T> implements AsyncIterableIterator<T> {
     const next = this.#turn.then(() => this.#take())
     this.#turn = next.catch(() => {})
     return next
+  }
+
+  /** Returns whole transactions and batches instead of single events. */
+  async *commits(): AsyncGenerator<CommitOf<T>, void, undefined> {
+    for await (const event of this) {
+      const commit = this.#commits.add(event)
+      if (commit) yield commit
+    }
   }
 
   /** Closes the feed. */
@@ -130,6 +139,7 @@ export class Feed<T> implements AsyncIterableIterator<T> {
         const page = readFeedPage(contentOf(answer as Buffer), this.#read)
         this.#ready = page.items.reverse()
         hasWarned = page.hasWarned
+        this.#cursor = page.progress ?? this.#cursor
         if (page.failure !== undefined) throw page.failure.error
       } catch (error) {
         if (this.#ending.signal.aborted) continue
@@ -142,7 +152,7 @@ export class Feed<T> implements AsyncIterableIterator<T> {
       }
     }
     const value = this.#ready.pop() as T
-    this.#cursor = (value as Event).cursor
+    this.#cursor = (value as FeedPlace).cursor
     return { done: false, value }
   }
 

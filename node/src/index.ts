@@ -17,7 +17,7 @@ import {
 import { checkPeriodOn, type CheckPeriodOptions, type PeriodReport } from './periods.js'
 
 export * from './public.js'
-export { Results } from './calls.js'
+export { Changes, Results } from './calls.js'
 export { Feed } from './feed.js'
 
 /**

@@ -1,8 +1,8 @@
 // The interface between the API and the native part. Databases, collections and transactions are implemented once,
 // based on a `Line`. The one in `calls.ts` returns promises, the one in `direct.ts` returns results directly.
 
-import type { Results } from './calls.js'
-import type { DirectFeed, DirectResults } from './direct.js'
+import type { Changes, Results } from './calls.js'
+import type { DirectChanges, DirectFeed, DirectResults } from './direct.js'
 import { BlockDBError } from './errors.js'
 import type { Feed } from './feed.js'
 import { infoOf } from './info.js'
@@ -22,6 +22,9 @@ export type Answer<M extends Mode, T> = M extends 'sync' ? T : Promise<T>
 
 /** Records or events that are read on demand. */
 export type Found<M extends Mode, T> = M extends 'sync' ? DirectResults<T> : Results<T>
+
+/** Past events. */
+export type Replayed<M extends Mode, T> = M extends 'sync' ? DirectChanges<T> : Changes<T>
 
 /** Future events. */
 export type Following<M extends Mode, T> = M extends 'sync' ? DirectFeed<T> : Feed<T>
@@ -105,6 +108,8 @@ export interface Line<M extends Mode> {
   holdAny<T>(request: Request, held: (handle: Handle | null) => T): Answer<M, T>
   /** Returns results that are read on demand. `request(limit)` is called when reading starts. */
   found<T>(request: (limit?: number) => Request, read: (answer: Reader) => T): Found<M, T>
+  /** Like `found`, for the items of a feed. */
+  replayed<T>(request: (limit?: number) => Request, read: (answer: Reader) => T): Replayed<M, T>
   /** Returns a feed of future events. */
   following<T>(request: Request, read: (answer: Reader) => T): Following<M, T>
   /** Passes documents to the bulk insert started by the request. */

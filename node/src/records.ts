@@ -3,7 +3,7 @@
 import type { Reason } from './errors.js'
 import type { Origin } from './merge.js'
 import type { Reader } from './reader.js'
-import type { Document, Record } from './record.js'
+import type { Record } from './record.js'
 import { Timestamp } from './timestamp.js'
 
 export type { Document, Record, Value } from './record.js'
@@ -14,24 +14,6 @@ export type Writable<D extends object, I = D> = D | I | Record<D> | Record<I & o
 /** An item of `insertMany`. */
 export type Item<D extends object, I = D> =
   Writable<D, I> | readonly [key: string | undefined, document: Writable<D, I>]
-
-/** A change in a feed. */
-export interface Event<D extends object = Document> {
-  record: Record<D>
-  /** Opaque position. A feed with it as `after` continues with the next event. */
-  cursor: string
-}
-
-/** An event as a feed returns it. Its record has the same cursor. */
-export interface FeedEvent<D extends object = Document> extends Event<D> {
-  record: FeedRecord<D>
-}
-
-/** A record of a feed. */
-export interface FeedRecord<D extends object = Document> extends Record<D> {
-  /** Opaque position. A feed with it as `after` continues with the next record. */
-  cursor: string
-}
 
 /** The result of a bulk insert. */
 export interface BulkResult {
@@ -95,20 +77,4 @@ export function readRecord<D extends object>(answer: Reader): Record<D> | null {
   record.document = answer.document() as D
   new RecordMark(record)
   return record
-}
-
-/** Reads a record of `Collection.changes`. */
-export function readFeedRecord<D extends object>(answer: Reader): FeedRecord<D> {
-  const cursor = answer.value() as string
-  const record = readRecord<D>(answer) as FeedRecord<D>
-  record.cursor = cursor
-  return record
-}
-
-/** Reads an event of a feed. The cursor of its record is not enumerable, so the record equals the one that `get` returns. */
-export function readEvent<D extends object>(answer: Reader): FeedEvent<D> {
-  const cursor = answer.value() as string
-  const record = readRecord<D>(answer) as FeedRecord<D>
-  Object.defineProperty(record, 'cursor', { value: cursor, writable: true, configurable: true })
-  return { record, cursor }
 }

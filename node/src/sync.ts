@@ -24,7 +24,7 @@ export const Database = AnyDatabase
 export const Collection = AnyCollection
 export const Transaction = AnyTransaction
 export * from './public.js'
-export { DirectFeed as Feed, DirectResults as Results } from './direct.js'
+export { DirectChanges as Changes, DirectFeed as Feed, DirectResults as Results } from './direct.js'
 
 /**
  * Opens the database in a folder. By default, a missing database is created. The path `:memory:` opens a new database in

@@ -11,6 +11,8 @@ export const feeds = new WeakSet<object>()
 /** The events of one wait. Without events, the time is over, unless the wait has ended with a warning. */
 export interface FeedPage<T> extends Batch<T> {
   hasWarned: boolean
+  /** The cursor of a page without events. It is past the records that a filter has left out. */
+  progress: string | null
 }
 
 /** Decodes a page of a feed, and emits its warning. */
@@ -20,13 +22,16 @@ export function readFeedPage<T>(answer: Reader, read: (answer: Reader) => T): Fe
     const { message, code } = JSON.parse(warning) as { message: string; code: string }
     process.emitWarning(message, { type: 'FeedWarning', code })
   }
-  return { ...readPage(answer, read), hasWarned: warning !== null }
+  const cursor = answer.value() as string | null
+  const page = readPage(answer, read)
+  const isEmpty = page.items.length === 0 && page.failure === undefined
+  return { ...page, hasWarned: warning !== null, progress: isEmpty ? cursor : null }
 }
 
 /** Returns the cursor that the caller has passed to `watch`, if there is one. */
 export function givenCursorOf({ options }: Request): string | null {
-  const given: unknown = options?.['after'] ?? options?.['cursor']
-  return typeof given === 'string' ? given : null
+  const given: unknown = options?.['after']
+  return typeof given === 'string' && given !== 'now' ? given : null
 }
 
 /** Returns the cursor after which a feed has begun, if the server reports it. The call does not block. */

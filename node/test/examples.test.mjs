@@ -4,9 +4,10 @@ import assert from 'node:assert/strict'
 import { execFile, spawn, spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
-import { cp, mkdir, symlink, writeFile } from 'node:fs/promises'
+import { cp, mkdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
+import { DatabaseSync } from 'node:sqlite'
 import test from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
@@ -64,6 +65,27 @@ test('an audit trail is written with each change, and proven to who asks', async
     verifierKey,
   ])
   assert.match(stdout, /"user":"ada".*\nis entry \d+ of \d+ in the log of trail/)
+})
+
+test('the view in SQLite forgets an erased person', async t => {
+  const path = await folder(t)
+  const viewPath = join(path, 'view.sqlite')
+  const keysInView = async () => {
+    await promisify(execFile)(process.execPath, [example('view.mjs'), join(path, 'db'), viewPath])
+    using view = new DatabaseSync(viewPath)
+    const rows = view.prepare('SELECT key FROM records ORDER BY key').all()
+    return rows.map(row => row.key)
+  }
+  await using db = await blockdb.open(join(path, 'db'))
+  const users = await db.createCollection('users', { revisions: true, personalKeys: true })
+  await users.put('ada@example.com', { name: 'Ada Byron' })
+  await users.put('bo@example.com', { name: 'Bo' })
+  assert.deepEqual(await keysInView(), ['ada@example.com', 'bo@example.com'])
+  await users.erase(['ada@example.com'], { reason: 'request 17' })
+  assert.deepEqual(await keysInView(), ['bo@example.com'])
+  assert.ok(!(await readFile(viewPath)).includes('Byron'))
+  await db.dropCollection('users')
+  assert.deepEqual(await keysInView(), [])
 })
 
 /** Copies `examples/express` to a new folder with the packages of this one, and checks its types. Returns the path of its program. */

@@ -122,3 +122,45 @@ test('a loop that is slower than the idle limit of a server gets each record onc
     numbers,
   )
 })
+
+for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) {
+  test(`commits are whole, and an erasure is no record (${name})`, async t => {
+    const db = await database(t, module)
+    const notes = await db.createCollection('notes')
+    await notes.insertMany([
+      ['a', {}],
+      ['b', {}],
+    ])
+    const live = db.watch({ prefix: 'notes', after: 'start', timeoutMs: TIMEOUT_MS }).commits()
+    const batch = (await live.next()).value
+    assert.equal(batch.records.map(record => record.key).join(), 'a,b')
+    await assert.rejects(Array.fromAsync(notes.changes({ limit: 1 }).commits()), /within a commit/)
+
+    await notes.erase(['a'], { reason: 'request 17' })
+    const [removal] = (await live.next()).value.removals
+    await live.return()
+    assert.deepEqual(
+      [removal.kind, removal.goneKeys, removal.positions],
+      ['erasure', ['a'], [[1, 1]]],
+    )
+    const [replayed] = await Array.fromAsync(notes.changes({ after: batch.cursor }).commits())
+    assert.deepEqual(replayed.removals, [removal])
+    assert.ok(removal instanceof module.Removal)
+    assert.throws(() => removal.key, /is a removal/)
+  })
+
+  test(`an empty cursor is refused, and a filtered feed moves its cursor (${name})`, async t => {
+    const db = await database(t, module)
+    const notes = await db.createCollection('notes')
+    for (const after of [undefined, null, '']) {
+      await assert.rejects(async () => notes.watch({ after }).next(), /start.*now/)
+      await assert.rejects(async () => db.watch({ after }).next(), /start.*now/)
+    }
+    const feed = notes.watch({ filter: { n: 1 }, timeoutMs: 0 })
+    await feed.started
+    await notes.insert({ n: 2 })
+    await assert.rejects(async () => feed.next(), { code: 'timeout' })
+    assert.deepEqual(await notes.changes({ after: feed.cursor }).all(), [])
+    await feed.return()
+  })
+}

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 from conftest import CHECKOUT, command
+from feed_items import records_in
 from waiting import (
     TIMEOUT,
     wait_until_async,
@@ -40,7 +41,7 @@ class Shop:
         self.server.add_tool(look)
 
     def records(self) -> list[blockdb.Record]:
-        return self.db["tool_calls"].changes().all()
+        return records_in(self.db["tool_calls"].changes())
 
     def call(self, tool: str, arguments: dict[str, Any]) -> dict[str, Any]:
         """Calls a tool, and returns the document that its receipt proves."""

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 
 import pytest
+from feed_items import record_of, records_in
 from locks import cancel_when_waiting, wait_for_lock_waiters_async
 from waiting import (
     NEVER_MS,
@@ -179,7 +180,7 @@ async def test_idle_watches_need_no_threads(db: aio.Database) -> None:
     await let_time_pass_async(0.5)
     assert time.process_time() - used < 0.05
     await db["events"].insert({}, key="a")
-    assert {record.key for record in await asyncio.gather(*waiting) if record} == {"a"}
+    assert {record.key for record in records_in(await asyncio.gather(*waiting))} == {"a"}
 
 
 @awaits
@@ -191,7 +192,9 @@ async def test_a_watch_that_is_cancelled_loses_nothing(db: aio.Database) -> None
             await yield_to_loop()
             waiting.cancel()
             await events.insert({}, key=f"{n:02}")
-        assert [(await news.__anext__()).key for _ in range(20)] == [f"{n:02}" for n in range(20)]
+        assert [record_of(await anext(news)).key for _ in range(20)] == [
+            f"{n:02}" for n in range(20)
+        ]
         assert await news.next(timeout_ms=50) is None
     assert [record async for record in news] == []
 

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 import pytest
+from feed_items import records_in
 from waiting import (
     let_time_pass,
     wait_until,
@@ -28,7 +29,7 @@ def test_items_are_stored_while_their_generator_waits(db: blockdb.Database) -> N
             yield {"n": n}
 
     assert events.insert_many(lines()).inserted == 1006
-    assert [record["n"] for record in events.changes()] == list(range(1006))
+    assert [record["n"] for record in records_in(events.changes())] == list(range(1006))
 
 
 def test_a_chosen_batch_is_not_split(db: blockdb.Database) -> None:

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from conftest import Server
+from feed_items import records_in
 from waiting import (
     TIMEOUT,
     let_time_pass_async,
@@ -44,7 +45,7 @@ async def contend(db: aio.Database, is_ordered_over_keys: bool) -> None:
     notes = await db.create_collection("notes", revisions=True)
     await asyncio.gather(*(write(notes, caller) for caller in range(CALLERS)))
     orders: dict[object, list[int]] = {}
-    async for record in notes.changes():
+    for record in records_in(await notes.changes().all()):
         of = (record["caller"], is_ordered_over_keys or record.key)
         orders.setdefault(of, []).append(record["number"])
     assert sum(map(len, orders.values())) > WRITES // 3

@@ -72,6 +72,9 @@ class Play:
             broken = [json.dumps(each._asdict()) for each in error.errors]
             kind = f"{error.code}/{error.reason}" if error.reason else error.code
             return [f"! {kind} {error.detail}", *(f"> {each}" for each in broken)]
+        if command.operation == "changes":
+            # Scenarios show what all languages have in `changes`.
+            value = [it for it in value if isinstance(it, blockdb.Record)]
         if command.variable is not None:
             self.variables[command.variable] = (
                 value[-1] if command.operation == "changes" else value

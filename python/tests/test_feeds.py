@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from feed_items import record_of, records_in
 from waiting import (
     TIMEOUT,
 )
@@ -19,7 +20,7 @@ def test_a_reader_accepts_a_position_that_it_does_not_see_yet(folder: Path) -> N
         with reader["events"].watch(after=seen.seq) as feed:
             db["events"].insert({}, key="new")
             record = feed.next(timeout_ms=TIMEOUT * 1000)
-            assert record is not None and record.key == "new"
+            assert record_of(record).key == "new"
 
 
 def test_a_cursor_over_many_collections_is_refused_after_a_restore(
@@ -43,4 +44,4 @@ def test_a_poller_gets_each_record_once(events: blockdb.Collection) -> None:
     saved = events.changes().all()[-1].cursor
     assert events.changes(after=saved).all() == []
     events.insert({}, key="new")
-    assert [record.key for record in events.changes(after=saved)] == ["new"]
+    assert [record.key for record in records_in(events.changes(after=saved))] == ["new"]

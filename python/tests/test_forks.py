@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 from conftest import Server
+from feed_items import records_in
 from waiting import (
     NEVER_MS,
     TIMEOUT,
@@ -119,7 +120,7 @@ def test_a_folder_that_is_not_shared_stays_with_the_parent(
         assert "open it with shared=True" in in_child(call)
     assert in_child(db.close) == "None"
     assert events.insert({}, key="e-3").revision == 1
-    assert [record.key for record in events.changes()] == ["e-1", "e-2", "e-3"]
+    assert [record.key for record in records_in(events.changes())] == ["e-1", "e-2", "e-3"]
     with blockdb.open(":memory:") as memory:
         assert "in memory cannot be shared" in in_child(memory.stats)
 

@@ -11,6 +11,7 @@ from typing import TypedDict
 from uuid import UUID
 
 import pytest
+from feed_items import records_in
 
 import blockdb
 
@@ -146,7 +147,7 @@ def test_only_the_document_of_a_refused_revision_raises(db: blockdb.Database) ->
     stored.put("a", {"name": "Ada", "city": "Ulm"})
     residents = db.collection("residents", Resident)
     page = residents.find(all_revisions=True, sort="$seq").page(10).records
-    for refused, valid in (residents.history("a"), residents.changes().all(), page):
+    for refused, valid in (residents.history("a"), records_in(residents.changes()), page):
         assert (refused.stored, valid.document) == ({"name": "Ada"}, Resident("Ada", "Ulm"))
         assert residents.changes(after=refused.cursor).all() == [valid]
         with pytest.raises(TypeError, match="city"):

@@ -9,6 +9,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from feed_items import records_in
 
 import blockdb
 
@@ -49,4 +50,6 @@ def test_each_committed_event_is_stored_once_although_the_relay_is_killed(folder
         assert shop.execute("SELECT count(*) FROM outbox").fetchone() == (0,)
         assert shop.execute("SELECT count(*) FROM payments").fetchone() == (21,)
     with blockdb.open(folder / "trail") as db:
-        assert [event.document["cents"] for event in db["events"].changes()] == list(range(21))
+        assert [event.document["cents"] for event in records_in(db["events"].changes())] == list(
+            range(21)
+        )

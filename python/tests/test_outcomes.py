@@ -16,6 +16,7 @@ from uuid import UUID
 
 import pytest
 from conftest import Server
+from feed_items import records_in
 from ports import reserve_port
 from waiting import NEVER_MS, wait_until
 
@@ -272,7 +273,10 @@ def test_a_feed_warns_of_an_outage_and_keeps_its_cursor(wait: Style, folder: Pat
             events = writer.create_collection("events")
             db, feed = wait_until("the feed has begun in time", begin)
             events.insert_many([("a", {}), ("b", {})])
-            assert [record.key for record in events.changes(after=feed.cursor)] == ["a", "b"]
+            assert [record.key for record in records_in(events.changes(after=feed.cursor))] == [
+                "a",
+                "b",
+            ]
             assert wait(feed.next()).cursor == feed.cursor
             last = wait(feed.next())
             servers[0].stop()

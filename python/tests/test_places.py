@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from feed_items import record_of, records_in
 from waiting import (
     TIMEOUT,
 )
@@ -12,10 +13,10 @@ import blockdb
 
 def test_a_watch_can_resume_after_a_watched_record(events: blockdb.Collection) -> None:
     with events.watch(after=0) as feed:
-        first = feed.next(timeout_ms=TIMEOUT * 1000)
-    assert first is not None and first.cursor is not None
+        first = record_of(feed.next(timeout_ms=TIMEOUT * 1000))
+    assert first.cursor is not None
     for place in (first.cursor, f"{first.seq}@{first.timestamp.isoformat()}", str(first.seq)):
-        assert [record.key for record in events.changes(after=place)] == ["e-2"]
+        assert [record.key for record in records_in(events.changes(after=place))] == ["e-2"]
     with pytest.raises(blockdb.InvalidArgument, match="yesterday"):
         list(events.changes(after="yesterday"))
 
@@ -46,4 +47,4 @@ def test_a_watch_on_a_database_opened_read_only_follows_the_writer(folder: Path)
         with reader["events"].watch() as feed:
             db["events"].insert({}, key="e-1")
             record = feed.next(timeout_ms=TIMEOUT * 1000)
-            assert record is not None and record.key == "e-1"
+            assert record_of(record).key == "e-1"

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from feed_items import records_in
 from waiting import (
     TIMEOUT,
 )
@@ -93,7 +94,7 @@ with blockdb.open(sys.argv[1], shared=True) as db:
                 assert await asyncio.to_thread(owner.wait) == 0
                 await asyncio.gather(*(events.insert({"n": n}) for n in (2, 3)))
                 records = [await feed.next() for _ in range(3)]
-                assert {record["n"] for record in records if record is not None} == {1, 2, 3}
+                assert {record["n"] for record in records_in(records)} == {1, 2, 3}
             path = os.path.relpath(folder / "copy")
             assert (await db.backup(path)).collections
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from conftest import Server
+from feed_items import records_in
 from locks import cancel_when_waiting, wait_for_lock_waiters_async
 from waiting import (
     TIMEOUT,
@@ -46,7 +47,7 @@ def test_idle_feeds_and_waiting_calls_of_a_server_need_no_threads(server: Server
                 assert not any(call.done() for call in waiting)
             assert len({record.revision for record in await asyncio.gather(*waiting)}) == 100
             heard = await asyncio.gather(*news)
-            assert {record["n"] for record in heard if record is not None} == {1}
+            assert {record["n"] for record in records_in(heard)} == {1}
 
     asyncio.run(run())
 
@@ -58,7 +59,7 @@ def test_a_client_can_have_hundreds_of_feeds(server: Server) -> None:
         events.insert({}, key="a")
         assert "a" in events
         heard = [feed.next(timeout_ms=TIMEOUT * 1000) for feed in feeds]
-        assert {record.key for record in heard if record is not None} == {"a"}
+        assert {record.key for record in records_in(heard)} == {"a"}
         assert None not in heard
 
 

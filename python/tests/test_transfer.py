@@ -15,6 +15,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from conftest import Server
+from feed_items import records_in
 from locks import wait_for_lock_waiters, wait_for_lock_waiters_async
 from waiting import (
     TIMEOUT,
@@ -95,7 +96,7 @@ def test_an_added_field_keeps_equal_rows_apart(anywhere: blockdb.Database, folde
     source = written(folder / "in.csv", "text,amount\nfee,5\n")
     for account in ["a", "b", "a"]:
         anywhere.import_files("bank", source, on_existing="skip", add_fields={"account": account})
-    assert [record["account"] for record in anywhere["bank"].changes()] == ["a", "b"]
+    assert [record["account"] for record in records_in(anywhere["bank"].changes())] == ["a", "b"]
 
 
 def test_an_export_takes_filters_and_times_and_reports_likely_mistakes(

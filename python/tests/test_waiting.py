@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 from conftest import Server
+from feed_items import records_in
 from locks import wait_for_lock_waiters
 from ports import reserve_port
 from waiting import (
@@ -236,7 +237,7 @@ def test_threads_write_at_the_same_time(events: blockdb.Collection) -> None:
 
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(write, range(8)))
-    records = events.changes().all()
+    records = records_in(events.changes())
     assert len(records) == 2 + 8 * 200
     for thread in range(8):
         own = [

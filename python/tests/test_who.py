@@ -16,6 +16,7 @@ from django.forms import modelform_factory
 from django.http import HttpResponse, StreamingHttpResponse
 from django.test import AsyncClient, Client
 from django.urls import path
+from feed_items import records_in
 from postgres import Postgres, running
 from sqlalchemy import orm, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
@@ -330,7 +331,7 @@ def test_the_examples_of_the_guide_give_revisions_with_users(
             return bool(db.collections("orders")) and db["orders"].count() >= count
 
         wait_until(f"{count} revisions are stored", has_revisions)
-        return [record.document["_change"] for record in db["orders"].changes()]
+        return [record.document["_change"] for record in records_in(db["orders"].changes())]
 
     postgres.psql(INSERT + "('old')")
     follow = [str(command()), "--db", server.url, "follow", postgres.url, "--tables", "orders"]

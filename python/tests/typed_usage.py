@@ -54,8 +54,9 @@ async def awaiting(db: aio.Database) -> AsyncIterator[str]:
     async with aio.open("data") as other:
         assert_type(other, aio.Database)
     assert_type(await aio.connect("http://127.0.0.1:7420"), aio.Database)
-    async for record in events.watch():
-        yield record.key
+    async for commit in events.watch().commits():
+        for record in commit.records:
+            yield record.key
 
 
 def refused(db: blockdb.Database, events: blockdb.Collection) -> None:

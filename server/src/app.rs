@@ -12,10 +12,8 @@ use blockdb::api::pagination::{self, Revisions};
 use blockdb::proof::{Receipt, decode_leaf};
 use blockdb::unstable::Database;
 use blockdb::unstable::access::{self, AccessRequest, AccessRequirement, Permission};
-use blockdb::unstable::node::groups::{GroupRouter, PrefixFeed};
-use blockdb::{
-    Code, Db, Document, Error, OperationResult, ProveOptions, Record, Result, Timestamp,
-};
+use blockdb::unstable::node::groups::GroupRouter;
+use blockdb::{Code, Db, Document, Error, OperationResult, ProveOptions, Record, Result};
 
 use crate::add_ons::AddOns;
 use crate::config::{AuthSettings, Limits};
@@ -27,7 +25,6 @@ use crate::requests::access::{Authenticator, Caller, FeedPermit};
 use crate::requests::admission::PermitPools;
 use crate::requests::admission::memory::{MemoryGrant, REPLICATION_BYTES};
 use crate::requests::cancelled_writes::CancelledWrites;
-use crate::requests::commit_notifier::CommitNotifier;
 use crate::requests::forwarded_copies::add_destinations;
 use crate::requests::insert_queue::InsertQueue;
 use crate::requests::middleware::RequestClient;
@@ -62,8 +59,6 @@ pub struct ServerState {
     unrestricted_db: Db,
     /// Authentication.
     pub authenticator: Arc<Authenticator>,
-    /// Wakes feeds.
-    pub commit_notifier: CommitNotifier,
     /// Single inserts that wait to be committed together.
     pub insert_queue: InsertQueue,
     /// The contact of this node with its cluster, if it belongs to one.
@@ -126,7 +121,6 @@ impl App {
             unrestricted_engine: db.database().clone(),
             unrestricted_db: db.clone(),
             authenticator,
-            commit_notifier: CommitNotifier::new(db.database().commit_signal()),
             insert_queue: InsertQueue::default(),
             cluster_contact,
             backups: Arc::default(),
@@ -161,7 +155,6 @@ impl App {
         let db = group_router.cluster_db()?;
         let state = ServerState {
             group_router: Some(group_router.clone()),
-            commit_notifier: CommitNotifier::polling(),
             ..self.state_for(&db, Some(contact))
         };
         Ok(App::with_state(db, state))
@@ -188,7 +181,6 @@ impl App {
             unrestricted_engine: db.database().clone(),
             unrestricted_db: db.clone(),
             authenticator: self.authenticator.clone(),
-            commit_notifier: CommitNotifier::new(db.database().commit_signal()),
             insert_queue: InsertQueue::default(),
             cluster_contact,
             backups: self.backups.clone(),
@@ -375,21 +367,6 @@ impl App {
         if !pools.matches_limits(limits) {
             self.permit_pools.store(Arc::new(pools.apply_limits(limits)));
         }
-    }
-
-    /// The commit time of the latest visible commit. Later commits get later times.
-    pub fn last_commit_time(&self) -> Timestamp {
-        Timestamp::from_micros(self.unrestricted_engine.status().last_time_us)
-    }
-
-    /// Like [`App::last_commit_time`], for the collections whose names begin with `prefix`. They can be in several groups.
-    pub async fn last_commit_time_for_prefix(&self, prefix: &str) -> Result<Timestamp> {
-        let Some(group_router) = self.group_router.clone() else {
-            return Ok(self.last_commit_time());
-        };
-        let prefix = prefix.to_owned();
-        self.run_blocking(move |_| PrefixFeed::new(&group_router, &prefix).establish_time_barrier())
-            .await
     }
 
     /// Whether [`App::db`] has the collections of several groups.

@@ -28,7 +28,7 @@ public final class Operations {
     equal(3, lines(db.findRecordLines(name, new FindRecordsRequest())));
     equal(4, lines(db.exportTable(name, new ExportTableRequest())));
     equal(2, db.getHistory(name, "o-1", null, null).getRecords().size());
-    equal(4, db.getAllChanges(name, null, null, null, null, null).getEvents().size());
+    equal(4, db.getAllChanges(name, null, null, null, null, null, null, null).getEvents().size());
     equal(3L, db.explainQuery(name, new FindRecordsRequest()).getRecordsFound());
     equal(3L, db.countRecords(name, new CountRecordsRequest().asOf(now)).getCount());
     equal(1, db.aggregateRecords(name, new Aggregate().sum(List.of("cents"))).getGroups().size());

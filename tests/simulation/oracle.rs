@@ -225,7 +225,7 @@ impl CollectionCheck<'_> {
     /// in all collections.
     fn check_sequence(&self, commit_times: &mut CommitTimes) -> Result<(), String> {
         let mut expected = self.expected.readable_records();
-        let records = self.collection.changes(None, None).map_err(|error| error.to_string())?;
+        let records = self.collection.revisions(None, None).map_err(|error| error.to_string())?;
         let mut count = 0;
         let mut last = None::<Record>;
         for record in records {

@@ -394,7 +394,7 @@ impl ReadCheck<'_> {
             after.is_none_or(|after| seq > after) && until.is_none_or(|until| seq <= until)
         };
         let found =
-            self.collection.changes(after.map(LogPosition::Seq), until.map(LogPosition::Seq));
+            self.collection.revisions(after.map(LogPosition::Seq), until.map(LogPosition::Seq));
         let leaf_count = self.collection.describe().map_err(|error| error.to_string())?.size;
         if after.is_some_and(|after| after >= leaf_count) {
             return match found {

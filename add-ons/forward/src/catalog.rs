@@ -21,7 +21,7 @@ pub fn visit_created(
     // All collections are created in group 0, which each node has.
     let db = Db::of_database(db.database().clone())?;
     let mut read = |cursor: &mut LogBound| -> Result<()> {
-        for record in db.collection(SYSTEM_COLLECTION_NAME).changes(*cursor, LogBound::Open)? {
+        for record in db.collection(SYSTEM_COLLECTION_NAME).revisions(*cursor, LogBound::Open)? {
             let record = record?;
             if record.revision == 1 && CollectionDescriptor::is_key(record.key.as_bytes()) {
                 visit(CollectionDescriptor::from_document(&record.document)?);

@@ -3,6 +3,8 @@
 //! After each failure the batch is halved. This finds the size that a destination accepts, and isolates an event that
 //! it refuses. Such an event is given up only if the destination accepts a notice about it, and then refuses the event
 //! again. A destination that refuses everything is misconfigured, and its events wait.
+//!
+//! An error that can also be an outage never gives an event up. The notice then shows whether other collections can continue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +33,24 @@ pub enum Verdict {
     Split,
     /// Another attempt follows after this pause.
     RetryAfter(Duration),
+    /// The destination fails for its only event, and accepts others. The collection of this event waits.
+    Stuck,
+}
+
+/// What the sender must know about the events outside of a batch.
+#[derive(Clone, Copy, Debug)]
+pub struct Backlog {
+    /// Whether the batch has an event that was found to be stuck.
+    pub is_stuck: bool,
+    /// Whether other collections wait for it.
+    pub has_other_collections: bool,
+    /// The time of the newest delivered event. A notice with a later time would make the waiting events too old for some destinations.
+    pub newest_delivered: Option<Timestamp>,
+}
+
+/// The name of the task of a stuck event among the failures of [`Progress`].
+pub fn stuck_task(collection: &str) -> String {
+    format!("{TASK} {collection}")
 }
 
 /// The sender of batches.
@@ -60,9 +80,10 @@ impl Delivery {
     }
 
     /// Sends `batch`, which is not empty.
-    pub fn deliver(&mut self, batch: &Batch) -> Verdict {
+    pub fn deliver(&mut self, batch: &Batch, backlog: Backlog) -> Verdict {
         let outcome = self.send(batch.body(&self.database_id));
         self.batch_bytes_max = match outcome {
+            _ if backlog.is_stuck => self.batch_bytes_max,
             Outcome::Accepted { .. } => {
                 let proven_bytes = self.batch_bytes_max.max(batch.len_bytes());
                 (proven_bytes + proven_bytes / 2).min(BATCH_BYTES_MAX)
@@ -72,10 +93,20 @@ impl Delivery {
         match (outcome, &batch.parts[..]) {
             (Outcome::Accepted { rejected, .. }, _) => self.accept(batch, rejected),
             (Outcome::Failed { reason, retry_after, .. }, _) => self.fail(&reason, retry_after),
-            (Outcome::Refused { status, .. }, [part]) if part.event_count == 1 => {
-                self.confirm_refusal(batch, part, status)
+            (Outcome::Erred { status, .. }, [part]) if backlog.is_stuck => {
+                self.set_aside(part, status)
             }
-            (Outcome::Refused { .. }, _) => Verdict::Split,
+            (Outcome::Erred { status, .. }, [part])
+                if part.event_count == 1 && !backlog.has_other_collections =>
+            {
+                self.fail(&format!("status {status}"), None)
+            }
+            (Outcome::Refused { status, .. } | Outcome::Erred { status, .. }, [part])
+                if part.event_count == 1 =>
+            {
+                self.confirm_refusal(batch, part, status, backlog)
+            }
+            (Outcome::Refused { .. } | Outcome::Erred { .. }, _) => Verdict::Split,
         }
     }
 
@@ -88,6 +119,7 @@ impl Delivery {
         let outcome = self.destination.send(body);
         let (Outcome::Accepted { message, .. }
         | Outcome::Refused { message, .. }
+        | Outcome::Erred { message, .. }
         | Outcome::Failed { message, .. }) = &outcome;
         if !message.is_empty() {
             let address = self.destination.address();
@@ -97,9 +129,23 @@ impl Delivery {
     }
 
     /// Finds out whether the only event of `batch` is the cause of its refusal.
-    fn confirm_refusal(&mut self, batch: &Batch, part: &Part, status: u16) -> Verdict {
-        match self.send(batch.refusal_notice(part, status, &self.database_id)) {
+    fn confirm_refusal(
+        &mut self,
+        batch: &Batch,
+        part: &Part,
+        status: u16,
+        backlog: Backlog,
+    ) -> Verdict {
+        let (now, database_id) = (self.now(), self.database_id.clone());
+        let notice_at = |time| batch.refusal_notice(part, status, time, &database_id);
+        let mut outcome = self.send(notice_at(backlog.newest_delivered.unwrap_or(now)));
+        if matches!(outcome, Outcome::Refused { .. }) && backlog.newest_delivered.is_some() {
+            // That time may be too old by now.
+            outcome = self.send(notice_at(now));
+        }
+        match outcome {
             Outcome::Accepted { .. } => {}
+            Outcome::Erred { status, .. } => return self.fail(&format!("status {status}"), None),
             Outcome::Failed { reason, retry_after, .. } => return self.fail(&reason, retry_after),
             Outcome::Refused { status, message } => {
                 let reason = format!(
@@ -112,6 +158,12 @@ impl Delivery {
         match self.send(batch.body(&self.database_id)) {
             Outcome::Accepted { rejected, .. } => self.accept(batch, rejected),
             Outcome::Failed { reason, retry_after, .. } => self.fail(&reason, retry_after),
+            Outcome::Erred { status, .. } => {
+                self.batch_bytes_max = BATCH_BYTES_MAX;
+                self.last_backoff = None;
+                self.progress.succeed(TASK);
+                self.set_aside(part, status)
+            }
             Outcome::Refused { status, .. } => {
                 self.progress.count(|counts| counts.refused += 1);
                 let message = format!(
@@ -124,6 +176,18 @@ impl Delivery {
                 self.settle(batch)
             }
         }
+    }
+
+    fn set_aside(&self, part: &Part, status: u16) -> Verdict {
+        let message = format!(
+            "the events of {} wait, because {} responds to {} with status {status}; let it accept this event, or refuse it with \
+             status 400",
+            part.collection,
+            self.destination.address(),
+            describe(part)
+        );
+        self.progress.fail(&stuck_task(&part.collection), message, self.now());
+        Verdict::Stuck
     }
 
     fn accept(&mut self, batch: &Batch, rejected: u64) -> Verdict {
@@ -154,9 +218,6 @@ impl Delivery {
                 last.seq
             );
             self.progress.note(NoteLevel::Warning, &message);
-        }
-        for warning in batch.parts.iter().flat_map(|part| &part.warnings) {
-            self.progress.note(NoteLevel::Warning, warning);
         }
         self.last_backoff = None;
         if self.progress.succeed(TASK) {

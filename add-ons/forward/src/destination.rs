@@ -28,6 +28,13 @@ pub enum Outcome {
         /// Its explanation, which can quote the body.
         message: String,
     },
+    /// The destination has responded with an error that this body may have caused, or an outage.
+    Erred {
+        /// The status of the response.
+        status: u16,
+        /// Its explanation, which can quote the body.
+        message: String,
+    },
     /// The request has failed for a reason other than its body. The destination may have taken it nevertheless.
     Failed {
         /// The cause.

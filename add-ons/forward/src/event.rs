@@ -37,10 +37,10 @@ pub enum Content<'a> {
         erased: ErasedRecords,
     },
     /// The destination has refused the event at this position. The notice contains nothing that a writer has chosen,
-    /// and has the present time, so it does not share the cause.
+    /// and has another time, so it does not share the cause.
     Refusal {
         status: u16,
-        refused_at: Timestamp,
+        time: Timestamp,
     },
 }
 
@@ -50,8 +50,7 @@ pub struct ErasedRecords {
     /// Their number.
     pub records: u64,
     /// The first and the last sequence number of each range.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub positions: Option<Vec<(u64, u64)>>,
+    pub positions: Vec<(u64, u64)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys: Option<Vec<ErasedKey>>,
 }
@@ -88,7 +87,7 @@ impl Event<'_> {
 
     fn time(&self) -> Timestamp {
         match self.content {
-            Content::Refusal { refused_at, .. } => refused_at,
+            Content::Refusal { time, .. } => time,
             _ => self.position.time,
         }
     }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use blockdb::unstable::system::Host;
 use blockdb::{Code, Error, LogBound, Result, Timestamp};
 
-use crate::batch::Batch;
+use crate::batch::{Batch, OldestPending};
 use crate::catalog;
-use crate::delivery::{Delivery, Verdict};
+use crate::delivery::{Backlog, Delivery, Verdict, stuck_task};
 use crate::destination::Destination;
 use crate::progress::{NoteLevel, Progress};
 use crate::settings::Settings;
@@ -23,6 +23,8 @@ const LIST_PAUSE_FACTOR: u32 = 20;
 const LIST_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// An election, or a replica that is behind, makes some reads fail. So many cause no warning.
 const QUIET_READ_FAILURES_MAX: u32 = 8;
+/// The pause before an event is sent again for which the destination has failed, while it accepts others.
+const STUCK_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// The generation of a database that was never restored.
 const ORIGINAL_GENERATION: u64 = 1;
 /// The names of tasks among the failures of [`Progress`].
@@ -42,8 +44,6 @@ pub struct Forwarder {
     /// Whether `state` must be stored with the next cursors.
     is_state_unsaved: bool,
     has_listed: bool,
-    /// The next batch begins with the collection after this one, so that a busy collection does not delay the others.
-    last_served_id: String,
     /// Times of the monotonic clock.
     next_list_at: Duration,
     next_send_at: Duration,
@@ -134,7 +134,6 @@ impl Forwarder {
             state,
             is_state_unsaved: false,
             has_listed: false,
-            last_served_id: String::new(),
             next_list_at: now,
             next_send_at: now,
             saved_at: None,
@@ -213,6 +212,7 @@ impl Forwarder {
     fn report_drop(&self, DroppedStream { cursor, had_pending_events }: &DroppedStream) {
         let collection = &cursor.collection;
         self.progress.succeed(&read_task(collection));
+        self.progress.succeed(&stuck_task(collection));
         self.progress.count(|counts| counts.dropped_collections += 1);
         let records = describe_rest("records", cursor.after);
         if *had_pending_events {
@@ -225,24 +225,44 @@ impl Forwarder {
         }
     }
 
-    /// Fills a batch if `may_send`. Of the other collections that have grown, it finds the oldest event for the lag.
+    /// Finds the oldest event of each collection that has grown. Then fills a batch, if `may_send`.
     fn read_batch(&mut self, may_send: bool) -> Batch {
+        let unread = self.streams.grown().filter(|(_, stream)| stream.oldest_pending.is_none());
+        let states = unread.map(|(id, stream)| (id.to_owned(), stream.peek(&self.source, id)));
+        self.record_states(states.collect());
+
+        let mut batch = Batch::new(self.settings.format, self.now());
+        if !may_send {
+            return batch;
+        }
+        let now = self.monotonic_time();
+        let due =
+            self.streams.grown().find(|(_, it)| it.stuck_until.is_some_and(|time| time <= now));
+        let states = match due {
+            // A stuck event is sent alone, so that it cannot hold up others.
+            Some(stuck) => batch.fill(&self.source, &[stuck], 0),
+            None => {
+                let flowing = self.streams.grown().filter(|(_, it)| it.stuck_until.is_none());
+                batch.fill(&self.source, &Vec::from_iter(flowing), self.delivery.batch_bytes_max())
+            }
+        };
+        self.record_states(states);
+        batch
+    }
+
+    /// Records what reads have found in the collections with these ids.
+    fn record_states(&mut self, states: Vec<(String, OldestPending)>) {
         let now = self.now();
-        let mut batch = Batch::new(self.settings.format, now, self.delivery.batch_bytes_max());
-        for id in self.streams.grown_ids(&self.last_served_id) {
+        for (id, result) in states {
             let Some(stream) = self.streams.by_id.get_mut(&id) else { continue };
-            let result = if may_send && !batch.is_full() {
-                batch.add(&self.source, &id, stream)
-            } else if stream.oldest_pending.is_none() {
-                stream.peek(&self.source, &id)
-            } else {
-                continue;
-            };
             let collection = stream.cursor.collection.clone();
             let error = match result {
                 Ok(oldest_pending) => {
                     stream.set_oldest_pending(oldest_pending);
                     self.progress.succeed(&read_task(&collection));
+                    if stream.stuck_until.is_none() {
+                        self.progress.succeed(&stuck_task(&collection));
+                    }
                     continue;
                 }
                 Err(error) => error,
@@ -267,24 +287,32 @@ impl Forwarder {
                 self.progress.fail(&read_task(&collection), message, now);
             }
         }
-        batch
     }
 
     fn send(&mut self, batch: &Batch) {
-        let last_served = match self.delivery.deliver(batch) {
-            Verdict::Settled => {
-                batch.parts.iter().for_each(|part| self.streams.advance(part));
-                batch.parts.last()
-            }
-            Verdict::Split => None,
-            Verdict::RetryAfter(pause) => {
-                self.next_send_at = self.monotonic_time() + pause;
-                // The events of one collection may be the cause.
-                batch.parts.first()
-            }
+        let first_id = &batch.parts[0].id;
+        let backlog = Backlog {
+            is_stuck: self.streams.by_id[first_id].stuck_until.is_some(),
+            has_other_collections: self
+                .streams
+                .grown()
+                .any(|(id, it)| id != first_id && it.stuck_until.is_none()),
+            newest_delivered: self.streams.newest_delivered(),
         };
-        if let Some(part) = last_served {
-            self.last_served_id.clone_from(&part.id);
+        let now = self.monotonic_time();
+        match self.delivery.deliver(batch, backlog) {
+            Verdict::Settled => {
+                for part in &batch.parts {
+                    self.streams.advance(part);
+                    self.progress.succeed(&stuck_task(&part.collection));
+                }
+            }
+            Verdict::Split => {}
+            Verdict::RetryAfter(pause) => self.next_send_at = self.monotonic_time() + pause,
+            Verdict::Stuck => {
+                let stream = self.streams.by_id.get_mut(first_id);
+                stream.into_iter().for_each(|it| it.stuck_until = Some(now + STUCK_RETRY_DELAY));
+            }
         }
     }
 
@@ -349,7 +377,7 @@ pub fn oldest_overdue_event(
     let mut streams = Streams::load(db, settings)?;
     streams.apply_list(settings.selection.list(db)?);
     let mut times = Vec::new();
-    for (id, stream) in streams.by_id.iter().filter(|(_, stream)| stream.has_grown()) {
+    for (id, stream) in streams.grown() {
         times.extend(stream.peek(source, id)?);
     }
     let allowance = save_interval(times.len()) + LIST_INTERVAL_MAX;

@@ -200,11 +200,12 @@ pub(crate) fn outcome_of(response: &PostResponse, format: Format, now_us: i64) -
     if BODY_ERROR_STATUSES.contains(status) {
         return Outcome::Refused { status: *status, message };
     }
-    Outcome::Failed {
-        reason: format!("status {status}"),
-        message,
-        retry_after: header(RETRY_AFTER).and_then(|text| parse_retry_after(text, now_us)),
+    let retry_after = header(RETRY_AFTER).and_then(|text| parse_retry_after(text, now_us));
+    // A firewall refuses some texts with 403, and the Collector turns 413 into 500.
+    if matches!(status, 403 | 500) && retry_after.is_none() {
+        return Outcome::Erred { status: *status, message };
     }
+    Outcome::Failed { reason: format!("status {status}"), message, retry_after }
 }
 
 /// Parses seconds or a date (RFC 9110, section 10.2.3).

@@ -1,12 +1,11 @@
 //! Sends the records of collections to a URL, as OTLP logs or as JSON lines. This crate is experimental.
 //!
 //! An *event* is a record, or a notice about an erasure or a refused record. Each event is delivered at least once and
-//! in the order of its collection, or [`Progress`] logs and counts that it was not.
+//! in the order of the commit times, or [`Progress`] logs and counts that it was not.
 //!
 //! ```text
-//!   change feed ─┐
-//!                ├─▶ reader ─▶ Batch ─▶ Destination
-//!   erasures ────┘     ▲                    │ accepted
+//!   the feed of each collection ─▶ Batch ─▶ Destination
+//!                      ▲                    │ accepted
 //!                      └───── cursors ◀─────┘
 //!                                │ every few seconds
 //!                                ▼
@@ -30,7 +29,6 @@ mod event;
 mod forwarder;
 mod http;
 mod progress;
-mod reader;
 mod settings;
 mod source;
 mod state;

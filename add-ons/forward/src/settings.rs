@@ -87,7 +87,8 @@ impl Selection {
                 let mut names = infos.iter().map(|info| &info.name);
                 names.any(|name| name.starts_with(prefix) && name != AUDIT_COLLECTION_NAME)
             }
-            None => infos.iter().any(|info| info.name == *text),
+            // The audit log is created with its first event.
+            None => text == AUDIT_COLLECTION_NAME || infos.iter().any(|info| info.name == *text),
         };
         self.texts().into_iter().filter(|text| !has_match(text)).collect()
     }

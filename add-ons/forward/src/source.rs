@@ -1,17 +1,16 @@
 //! The database whose records are sent. It hides how a cluster with several groups differs from other databases.
 
-use std::sync::Arc;
-
-use blockdb::api::Records;
 use blockdb::api::feed_position::FeedPosition;
 use blockdb::unstable::CollectionId;
-use blockdb::{Code, Db, Error, LogBound, Record, Result, Timestamp};
+use blockdb::{Code, Db, Error, Event, FeedItem, FeedQuery, LogBound, Result, Timestamp};
+
+use crate::event::Position;
 
 /// A database that is open in this process, without checks of rights.
 #[derive(Clone)]
 pub struct Source {
     pub(crate) db: Db,
-    replicas: Option<Arc<dyn Fn() -> Vec<Db> + Send + Sync>>,
+    has_groups: bool,
 }
 
 /// A part of the log of one collection.
@@ -25,52 +24,59 @@ pub(crate) struct LogRange<'a> {
     pub last_time: Option<Timestamp>,
 }
 
+/// The records and erasures of one log, in its order.
+pub(crate) type LogItems = Box<dyn Iterator<Item = Result<(Position, FeedItem)>>>;
+
 impl Source {
     /// A single database, or a node of a cluster with one group.
     pub fn new(db: Db) -> Source {
-        Source { db, replicas: None }
+        Source { db, has_groups: false }
     }
 
-    /// A cluster with several groups. `db` has all collections, and `replicas` returns the groups on this node.
-    pub fn with_groups(db: Db, replicas: impl Fn() -> Vec<Db> + Send + Sync + 'static) -> Source {
-        Source { db, replicas: Some(Arc::new(replicas)) }
+    /// A cluster with several groups. `db` has all collections.
+    pub fn with_groups(db: Db) -> Source {
+        Source { db, has_groups: true }
     }
 
-    /// The database in this process that has the files of `collection`, if there is one. It may be behind its leader.
-    pub(crate) fn local_copy_of(&self, collection: &str) -> Option<Db> {
-        match &self.replicas {
-            None => Some(self.db.clone()),
-            Some(replicas) => {
-                replicas().into_iter().find(|db| db.database().collection(collection).is_ok())
-            }
-        }
-    }
-
-    /// The records of `range`.
-    pub(crate) fn changes(&self, range: LogRange<'_>) -> Result<Records> {
+    /// The items of `range`. Errors: `precondition_failed` if the range begins in another log; `collection_not_found` if
+    /// the collection was dropped.
+    pub(crate) fn read(&self, range: LogRange<'_>) -> Result<LogItems> {
         let LogRange { collection, id, after, last_seq, last_time } = range;
-        if self.replicas.is_none() {
-            return self.db.collection(collection).changes(after, last_seq);
+        // Feeds find a collection by its name, which can belong to a new one by now.
+        if self.db.collection(collection).describe()?.id != id {
+            return Err(Error::new(Code::CollectionNotFound, format!("{collection} was dropped")));
         }
-
-        // Only the feed of a prefix reaches other groups. It also has the collections with longer names.
-        let cursor = match after {
-            LogBound::Open => None,
-            LogBound::Record { seq, time } => {
-                let invalid_id_error = || Error::new(Code::Internal, format!("invalid id {id:?}"));
-                let id = CollectionId::parse(id).ok_or_else(invalid_id_error)?;
-                Some(FeedPosition { time_us: time.micros(), id, seq }.encode())
-            }
-            time => Some(time.to_string()),
+        let id = CollectionId::parse(id).ok_or_else(|| internal_error("id", id))?;
+        let query = if !self.has_groups {
+            FeedQuery::collection(collection).after(after).until(last_seq)
+        } else if self.db.database().backups().may_follow() {
+            // Only the feed of a prefix reaches other groups. It also has the collections with longer names.
+            let after = match after {
+                LogBound::Record { seq, time } => {
+                    LogBound::Event(FeedPosition { time_us: time.micros(), id, seq })
+                }
+                after => after,
+            };
+            FeedQuery::prefix(collection)
+                .after(after)
+                .until(last_time.map_or_default(LogBound::from))
+        } else {
+            let detail = "nodes of 0.3 report no erasures to other groups; upgrade all nodes";
+            return Err(Error::new(Code::Unavailable, detail));
         };
-        let events = self.db.changes(collection, cursor.as_deref())?;
-        let name = collection.to_owned();
-        let is_too_new = move |record: &Record| last_time.is_some_and(|it| record.timestamp > it);
-        let records = events
-            .map(|event| event.map(|event| event.record))
-            .take_while(move |record| !record.as_ref().is_ok_and(is_too_new))
-            .filter(move |record| !record.as_ref().is_ok_and(|it| it.collection != name))
-            .take_while(move |record| !record.as_ref().is_ok_and(|it| it.seq > last_seq));
-        Ok(Box::new(records))
+        let place = move |event: Result<Event>| {
+            let Event { item, cursor, .. } = event?;
+            let position =
+                FeedPosition::decode(&cursor).ok_or_else(|| internal_error("cursor", &cursor))?;
+            let own_position = Position { seq: position.seq, time: item.timestamp() };
+            Ok((position.id == id && position.seq <= last_seq).then_some((own_position, item)))
+        };
+        Ok(Box::new(
+            self.db.changes_with(&query)?.filter_map(move |event| place(event).transpose()),
+        ))
     }
+}
+
+fn internal_error(what: &str, text: &str) -> Error {
+    Error::new(Code::Internal, format!("invalid {what} {text:?}"))
 }

@@ -4,12 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use blockdb::{Code, CollectionInfo, Db, Error, LogBound, Result, Timestamp};
+use blockdb::{CollectionInfo, Db, LogBound, Result, Timestamp};
 
 use crate::batch::Part;
-use crate::reader::{self, Leaves};
 use crate::settings::Settings;
-use crate::source::{LogRange, Source};
+use crate::source::{LogItems, LogRange, Source};
 use crate::state::{self, Cursor};
 
 /// A stored cursor stays in the database for ever. So one is stored for this time or for this number of events,
@@ -39,6 +38,8 @@ pub struct Stream {
     pub oldest_pending: Option<Timestamp>,
     /// The number of reads that have failed since the last good one.
     pub failed_read_count: u32,
+    /// If the destination fails only for its next event: when this is tried again, by the monotonic clock.
+    pub stuck_until: Option<Duration>,
 }
 
 impl Stream {
@@ -50,6 +51,7 @@ impl Stream {
             drained_size: 0,
             oldest_pending: None,
             failed_read_count: 0,
+            stuck_until: None,
         }
     }
 
@@ -58,23 +60,22 @@ impl Stream {
         self.log_size != self.drained_size
     }
 
-    /// Reads its next leaves, for about `bytes_max`. `id` is the id of its collection.
-    pub fn read(&self, source: &Source, id: &str, bytes_max: usize) -> Result<Leaves> {
+    /// Reads the items after its cursor. `id` is the id of its collection.
+    pub fn read(&self, source: &Source, id: &str) -> Result<LogItems> {
         let Cursor { collection, after, .. } = &self.cursor;
         let last_seq = self.log_size.saturating_sub(1);
-        let range =
-            LogRange { collection, id, after: *after, last_seq, last_time: self.last_change };
-        let result = reader::read(source, range, bytes_max);
-        // Feeds find a collection by its name, which can belong to a new one by now.
-        match source.db.collection(collection).describe()?.id == id {
-            true => result,
-            false => Err(Error::new(Code::CollectionNotFound, format!("{collection} was dropped"))),
-        }
+        source.read(LogRange {
+            collection,
+            id,
+            after: *after,
+            last_seq,
+            last_time: self.last_change,
+        })
     }
 
     /// Reads the time of its next event.
     pub fn peek(&self, source: &Source, id: &str) -> Result<Option<Timestamp>> {
-        Ok(self.read(source, id, 0)?.list.first().map(|(position, _)| position.time))
+        Ok(self.read(source, id)?.next().transpose()?.map(|(position, _)| position.time))
     }
 
     /// Records the time of its next event, or that it has none.
@@ -83,6 +84,7 @@ impl Stream {
         self.failed_read_count = 0;
         if time.is_none() {
             self.drained_size = self.log_size;
+            self.stuck_until = None;
         }
     }
 
@@ -187,19 +189,21 @@ impl Streams {
         dropped
     }
 
-    /// The ids of the streams that may have events, beginning with the one that follows `last_served_id`.
-    pub fn grown_ids(&self, last_served_id: &str) -> Vec<String> {
-        let grown = self.by_id.iter().filter(|(_, stream)| stream.has_grown());
-        let mut ids: Vec<String> = grown.map(|(id, _)| id.clone()).collect();
-        let served_count = ids.partition_point(|id| id.as_str() <= last_served_id);
-        ids.rotate_left(served_count);
-        ids
+    /// The streams that may have events, with their ids.
+    pub fn grown(&self) -> impl Iterator<Item = (&str, &Stream)> {
+        self.by_id.iter().filter(|(_, it)| it.has_grown()).map(|(id, stream)| (id.as_str(), stream))
+    }
+
+    /// The time of the newest event that is delivered.
+    pub fn newest_delivered(&self) -> Option<Timestamp> {
+        self.by_id.values().filter_map(|stream| stream.cursor.time()).max()
     }
 
     /// Moves the cursor past the events of `part`.
     pub fn advance(&mut self, part: &Part) {
         if let Some(stream) = self.by_id.get_mut(&part.id) {
             stream.cursor.after = part.last.into();
+            stream.stuck_until = None;
             stream.set_oldest_pending(part.next_time);
             self.unsaved_event_count += part.event_count;
             self.mark_unsaved(part.id.clone());

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use blockdb::{
-    Collection, Cosigned, Document, EraseOptions, ErasedRevisions, Error, Event, InsertMany,
-    OnError, ProveOptions, RequestId,
+    Collection, Cosigned, Document, EraseOptions, ErasedRevisions, Error, InsertMany, OnError,
+    ProveOptions, RequestId,
 };
 
 use crate::database::{NativeDatabase, to_json};
@@ -230,13 +230,7 @@ impl NativeDatabase {
     ) -> Result<NativePage> {
         let after = parse_log_bound(after.as_deref())?;
         let until = parse_log_bound(until.as_deref())?;
-        let records = self.0.collection(collection).changes(after, until)?;
-        let events =
-            records.map(|result| result.map(|record| Event { cursor: record.cursor(), record }));
-        NativePage::from_events(match limit {
-            None => Box::new(events),
-            Some(limit) => Box::new(events.take(non_negative("limit", limit)? as usize)),
-        })
+        NativePage::from_events(self.0.collection(collection).changes(after, until)?, limit)
     }
 
     /// Returns records as they are committed.
@@ -247,7 +241,7 @@ impl NativeDatabase {
         matching: Option<String>,
     ) -> Result<Arc<NativeWatch>> {
         let collection = self.0.collection(collection);
-        let after = parse_log_bound(after.as_deref())?;
+        let after = blockdb::LogBound::parse_watch_start(after.as_deref())?;
         let watch = match matching {
             None => collection.watch(after)?,
             Some(text) => collection.watch_matching(after, parse_filter(Some(&text))?)?,

@@ -309,7 +309,7 @@ impl NativeDatabase {
 
     /// Returns all changes of the collections whose names begin with `prefix`.
     pub fn changes(&self, prefix: &str, cursor: Option<String>) -> Result<NativePage> {
-        NativePage::from_events(self.0.changes(prefix, cursor.as_deref())?)
+        NativePage::from_events(self.0.changes(prefix, cursor.as_deref())?, None)
     }
 
     /// Returns changes as they are committed, from now on or after `cursor`.

@@ -21,6 +21,7 @@ mod answer;
 // Lists all error codes and operations, for the tests of the Kotlin and Swift layers.
 mod catalogue;
 mod collection;
+mod commits;
 mod database;
 mod diff;
 mod error;

@@ -92,9 +92,11 @@ impl NativePage {
         NativePage::first_page(Box::new(records.map(|record| record.map(NativeRecord::from))))
     }
 
-    /// Returns the first page of a change feed.
-    pub fn from_events(events: Events) -> Result<Self> {
-        NativePage::first_page(Box::new(events.map(|event| event.map(NativeRecord::from))))
+    /// Returns the first page of the first `limit` records of a feed.
+    pub fn from_events(events: Events, limit: Option<i64>) -> Result<Self> {
+        let limit = limit.map_or(Ok(u64::MAX), |limit| non_negative("limit", limit))?;
+        let records = events.filter_map(|event| event.map(NativeRecord::from_event).transpose());
+        NativePage::first_page(Box::new(records.take(limit.try_into().unwrap_or(usize::MAX))))
     }
 }
 
@@ -131,9 +133,11 @@ impl NativeWatch {
                 .page_or_warning(Duration::MAX)
                 .map_err(|error| NativeFailure::new(&error, watch.cursor(), None))?;
             drop(watch);
-            match warning {
-                Some(warning) => crate::warning::report_warnings([warning]),
-                None => return Ok(events.into_iter().map(NativeRecord::from).collect()),
+            let has_ended = events.is_empty() && warning.is_none();
+            crate::warning::report_warnings(warning);
+            let records = Vec::from_iter(events.into_iter().filter_map(NativeRecord::from_event));
+            if has_ended || !records.is_empty() {
+                return Ok(records);
             }
         }
     }

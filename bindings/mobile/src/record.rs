@@ -46,9 +46,11 @@ impl From<Record> for NativeRecord {
     }
 }
 
-impl From<Event> for NativeRecord {
-    fn from(event: Event) -> Self {
-        NativeRecord { cursor: Some(event.cursor), ..event.record.into() }
+impl NativeRecord {
+    /// The record of an event, with its cursor. `None` for a removal, which only commits have.
+    pub fn from_event(mut event: Event) -> Option<Self> {
+        let cursor = Some(std::mem::take(&mut event.cursor));
+        Some(NativeRecord { cursor, ..event.into_record()?.into() })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Encodes responses: one status byte, then CBOR items, or a JSON object for an error. `node/src/reader.ts` decodes
 //! them.
 
-use blockdb::{CommitInfo, Document, Error, Event, QueryWarnings, Record};
+use blockdb::{CommitInfo, Document, Error, Event, FeedItem, QueryWarnings, Record};
 use minicbor::Encoder;
 use serde::Serialize;
 
@@ -115,7 +115,16 @@ impl ResponseWriter {
     /// Writes an event: its cursor, then its record.
     pub fn write_event(&mut self, event: &Event) {
         self.encoder().str(&event.cursor).expect(INFALLIBLE_WRITE);
-        self.write_record(Some(&event.record));
+        self.encoder().bool(event.ends_commit).expect(INFALLIBLE_WRITE);
+        match &event.item {
+            FeedItem::Record(record) => {
+                self.write_null();
+                self.write_record(Some(record));
+            }
+            FeedItem::Removal(removal) => {
+                self.encoder().str(&removal.to_json()).expect(INFALLIBLE_WRITE);
+            }
+        }
     }
 
     fn write_null(&mut self) {

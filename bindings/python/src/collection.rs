@@ -18,6 +18,7 @@ use crate::bulk::BulkInsertCall;
 use crate::database::DatabaseHandle;
 use crate::error::{OrRaise, to_json, to_py_err};
 use crate::feed::Feed;
+use crate::feed_item::{changes_query, watch_query};
 use crate::fork::ProcessLocal;
 use crate::period_files::{self, OptionalText};
 use crate::record::DocumentModel;
@@ -26,6 +27,7 @@ use crate::timeout::{CallTimeout, Effect};
 use crate::value;
 use crate::wait::{CallOutput, CallResult};
 use crate::warning::WithWarnings;
+use blockdb::FeedScope;
 
 /// The native part of `blockdb.Collection`.
 #[pyclass(frozen, module = "blockdb._native")]
@@ -393,36 +395,31 @@ impl Collection {
         after: Option<&Bound<'_, PyAny>>,
         until: Option<&Bound<'_, PyAny>>,
         limit: Arg<Option<u64>>,
+        filter: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<ResultSet> {
-        let handle = self.0.get().or_raise(py)?.clone();
-        let after = parse_log_bound("after", after)?;
-        let until = parse_log_bound("until", until)?;
-        let limit = limit.0.map_or(usize::MAX, |limit| limit.try_into().unwrap_or(usize::MAX));
-        let mode = handle.database.call_mode;
-        let model = handle.model.clone();
-        Ok(ResultSet::from_records(mode, &model, move |_| {
-            let records = handle.changes(after, until)?;
-            Ok(Box::new(records.take(limit)))
-        }))
+        let handle = self.0.get().or_raise(py)?;
+        let query =
+            changes_query(FeedScope::Collection(handle.name().to_owned()), after, until, filter)?;
+        let (mode, db) = (handle.database.call_mode, handle.database.db.clone());
+        Ok(ResultSet::from_feed(mode, handle.model.clone(), db, query, limit.0))
     }
 
     fn watch(
         &self,
         py: Python<'_>,
-        after: Option<&Bound<'_, PyAny>>,
+        after: &Bound<'_, PyAny>,
         filter: Option<&Bound<'_, PyAny>>,
         timeout_ms: Arg<Option<u64>>,
     ) -> CallResult {
-        let mode = self.0.get().or_raise(py)?.database.call_mode;
-        let after = parse_log_bound("after", after)?;
-        let filter =
-            filter.map(|filter| value::to_filter("filter", filter)).transpose().or_raise(py)?;
+        let handle = self.0.get().or_raise(py)?;
+        let query = watch_query(FeedScope::Collection(handle.name().to_owned()), after, filter)?;
+        let mode = handle.database.call_mode;
         self.call(py, timeout_ms.0, move |collection| {
-            let watch = match &filter {
-                Some(filter) => collection.watch_matching(after, filter.clone())?,
-                None => collection.watch(after)?,
-            };
-            Ok(Feed::new(mode, collection.model.clone(), watch))
+            Ok(Feed::new(
+                mode,
+                collection.model.clone(),
+                collection.database.db.watch_with(&query)?,
+            ))
         })
     }
 

@@ -20,6 +20,7 @@ use crate::argument::{Arg, RequestIdArg, parse_time, to_iterator};
 use crate::collection::Collection;
 use crate::error::{OrRaise, to_json};
 use crate::feed::Feed;
+use crate::feed_item::{changes_query, watch_query};
 use crate::fork::ProcessLocal;
 use crate::fork::reopen::{Reopener, absolute_if_file, absolute_path};
 use crate::record::{DocumentModel, Record};
@@ -28,6 +29,7 @@ use crate::timeout::{CallTimeout, Effect, TransactionTimeout};
 use crate::transaction::Transaction;
 use crate::wait::{CallMode, CallOutput, CallResult, NoneResult};
 use crate::{transfer, value};
+use blockdb::FeedScope;
 
 /// The native part of `blockdb.Database`.
 #[pyclass(frozen, module = "blockdb._native")]
@@ -496,24 +498,30 @@ impl Database {
         &self,
         py: Python<'_>,
         prefix: Arg<String>,
-        after: Arg<Option<String>>,
+        after: Option<&Bound<'_, PyAny>>,
+        until: Option<&Bound<'_, PyAny>>,
+        limit: Arg<Option<u64>>,
+        filter: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<ResultSet> {
-        let database = self.0.get().or_raise(py)?.clone();
-        let mode = database.call_mode;
-        Ok(ResultSet::from_events(mode, move || database.db.changes(&prefix.0, after.0.as_deref())))
+        let database = self.0.get().or_raise(py)?;
+        let query = changes_query(FeedScope::Prefix(prefix.0), after, until, filter)?;
+        let (mode, db) = (database.call_mode, database.db.clone());
+        Ok(ResultSet::from_feed(mode, DocumentModel::default(), db, query, limit.0))
     }
 
     fn watch(
         &self,
         py: Python<'_>,
         prefix: Arg<String>,
-        after: Arg<Option<String>>,
+        after: &Bound<'_, PyAny>,
+        filter: Option<&Bound<'_, PyAny>>,
         timeout_ms: Arg<Option<u64>>,
     ) -> CallResult {
         let database = self.0.get().or_raise(py)?.clone();
+        let query = watch_query(FeedScope::Prefix(prefix.0), after, filter)?;
         let mode = database.call_mode;
         mode.call(py, timeout_ms.0, move || {
-            let watch = database.db.watch(&prefix.0, after.0.as_deref())?;
+            let watch = database.db.watch_with(&query)?;
             Ok(Feed::new(mode, DocumentModel::default(), watch))
         })
     }

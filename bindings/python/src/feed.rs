@@ -9,6 +9,7 @@ use pyo3::prelude::*;
 
 use crate::argument::Arg;
 use crate::error::OrRaise;
+use crate::feed_item::Item;
 use crate::fork::ProcessLocal;
 use crate::record::DocumentModel;
 use crate::wait::{CallMode, CallResult};
@@ -44,8 +45,8 @@ impl Feed {
 
 #[pymethods]
 impl Feed {
-    /// Returns the next records, or the code and the message of a warning. It returns neither if the time is over, or if
-    /// the feed or its database was closed.
+    /// Returns the next items, or the code and the message of a warning. It returns neither if the time is over, or if
+    /// the feed or its database was closed. The third result is the cursor after these items.
     fn next(&self, py: Python<'_>, timeout_ms: Arg<Option<u64>>) -> CallResult {
         let watch = self.watch.get().or_raise(py)?.clone();
         let is_closed = self.closed.clone();
@@ -53,17 +54,19 @@ impl Feed {
         let model = self.model.clone();
         self.style.call(py, None, move || {
             if is_closed.load(Ordering::Relaxed) {
-                return Ok((Vec::new(), None));
+                return Ok((Vec::new(), None, None));
             }
             // A page waits for the next event, and returns it with the following ones that are available.
-            match watch.lock().unwrap_or_else(PoisonError::into_inner).page_or_warning(timeout) {
+            let mut watch = watch.lock().unwrap_or_else(PoisonError::into_inner);
+            match watch.page_or_warning(timeout) {
                 Ok((events, warning)) => {
-                    let records = events.into_iter().map(|event| model.wrap_event(event));
-                    Ok((records.collect::<Vec<_>>(), warning.map(|it| (it.code, it.message))))
+                    let items = events.into_iter().map(|event| Item::from_event(event, &model));
+                    let warning = warning.map(|it| (it.code, it.message));
+                    Ok((items.collect::<Vec<_>>(), warning, watch.cursor().map(str::to_owned)))
                 }
                 Err(error) if error.code() == Code::Closed => {
                     is_closed.store(true, Ordering::Relaxed);
-                    Ok((Vec::new(), None))
+                    Ok((Vec::new(), None, None))
                 }
                 Err(error) => Err(error),
             }

@@ -26,6 +26,7 @@ mod diff;
 mod error;
 mod event_loop;
 mod feed;
+mod feed_item;
 mod first_commit;
 mod fork;
 mod log_outbox;
@@ -75,6 +76,8 @@ mod native {
     use crate::event_loop::Call;
     #[pymodule_export]
     use crate::feed::Feed;
+    #[pymodule_export]
+    use crate::feed_item::Removal;
     #[pymodule_export]
     use crate::fork::forked;
     #[pymodule_export]

@@ -116,6 +116,7 @@ impl DocumentModel {
         Record {
             record,
             cursor: None,
+            ends_commit: false,
             model: self.clone(),
             fields: PyOnceLock::new(),
             document: PyOnceLock::new(),
@@ -124,8 +125,14 @@ impl DocumentModel {
         }
     }
 
-    pub fn wrap_event(&self, event: blockdb::Event) -> Record {
-        Record { cursor: Some(event.cursor), ..self.wrap_record(event.record) }
+    /// Returns the record of an event.
+    pub fn wrap_feed_record(
+        &self,
+        record: blockdb::Record,
+        cursor: String,
+        ends_commit: bool,
+    ) -> Record {
+        Record { cursor: Some(cursor), ends_commit, ..self.wrap_record(record) }
     }
 }
 
@@ -135,6 +142,9 @@ pub struct Record {
     record: blockdb::Record,
     /// The cursor that a feed has given it.
     cursor: Option<String>,
+    /// Whether a feed has returned it as the last item of its commit.
+    #[pyo3(get)]
+    ends_commit: bool,
     model: DocumentModel,
     /// All stored fields.
     fields: PyOnceLock<Py<PyDict>>,

@@ -3,15 +3,16 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use blockdb::unstable::supervision::{NON_BLOCKING_RECORDS_MAX, try_non_blocking};
-use blockdb::{Collection, Error, Events, QueryWarnings, Records, Result};
+use blockdb::{Collection, Db, Error, FeedQuery, QueryWarnings, Records, Result};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
 use crate::argument::Arg;
 use crate::arrow::{ArrowStream, ColumnTypes, parse_column_types};
 use crate::error::OrRaise;
+use crate::feed_item::Item;
 use crate::fork::ProcessLocal;
-use crate::record::{DocumentModel, Record};
+use crate::record::DocumentModel;
 use crate::wait::{CallMode, CallResult};
 use crate::warning::WithWarnings;
 
@@ -22,7 +23,7 @@ const PAGE_RECORDS_MAX: usize = 1024;
 /// Size of the documents in bytes at which a page ends.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
-type RecordIter = Box<dyn Iterator<Item = Result<Record>> + Send>;
+type RecordIter = Box<dyn Iterator<Item = Result<Item>> + Send>;
 type StartScanFn = Box<dyn Fn(Option<u64>) -> Result<RecordIter> + Send + Sync>;
 
 /// The result of a scan, a query or a log. It can be read repeatedly; each time it starts from the beginning.
@@ -86,24 +87,27 @@ impl ResultSet {
         let start_scan = move |limit| {
             let records = open_records(limit)?;
             let model = model.clone();
-            Ok(Box::new(records.map(move |record| record.map(|it| model.wrap_record(it))))
-                as RecordIter)
+            Ok(Box::new(
+                records.map(move |record| record.map(|it| Item::Record(model.wrap_record(it)))),
+            ) as RecordIter)
         };
         ResultSet::new(mode, Box::new(start_scan))
     }
 
-    /// Like [`ResultSet::from_records`], but for feeds of many collections.
-    pub fn from_events(
+    /// The first `limit` items of a feed.
+    pub fn from_feed(
         mode: CallMode,
-        open_events: impl Fn() -> Result<Events> + Send + Sync + 'static,
+        model: DocumentModel,
+        db: Db,
+        query: FeedQuery,
+        limit: Option<u64>,
     ) -> Self {
-        let start_scan =
-            move |_| {
-                let events = open_events()?;
-                Ok(Box::new(
-                    events.map(|event| event.map(|it| DocumentModel::default().wrap_event(it))),
-                ) as RecordIter)
-            };
+        let limit = limit.map_or(usize::MAX, |limit| limit.try_into().unwrap_or(usize::MAX));
+        let start_scan = move |_| {
+            let (events, model) = (db.changes_with(&query)?.take(limit), model.clone());
+            Ok(Box::new(events.map(move |it| it.map(|it| Item::from_event(it, &model))))
+                as RecordIter)
+        };
         ResultSet::new(mode, Box::new(start_scan))
     }
 }
@@ -144,7 +148,8 @@ impl ResultSet {
         let warnings = self.tally.clone();
         self.style.call(py, None, move || {
             let columns = parse_column_types(&schema.0)?;
-            let records = start_scan(None)?.map(|record| record.map(Record::into_inner));
+            let records =
+                start_scan(None)?.filter_map(|item| item.map(Item::into_record).transpose());
             blockdb_arrow::records_to_batches(records, columns)
                 .map(|table| WithWarnings(ArrowStream(table), warnings.clone()))
         })
@@ -164,7 +169,8 @@ impl ResultSet {
             {
                 columns = columns.with_schema(&declared.source, &fields);
             }
-            let records = start_scan(None)?.map(|record| record.map(Record::into_inner));
+            let records =
+                start_scan(None)?.filter_map(|item| item.map(Item::into_record).transpose());
             blockdb_arrow::records_to_lazy_batches(Box::new(records), columns).map(ArrowStream)
         })
     }
@@ -194,7 +200,7 @@ struct Pager {
 }
 
 impl Pager {
-    fn next_page(&mut self) -> Result<Vec<Record>> {
+    fn next_page(&mut self) -> Result<Vec<Item>> {
         if let Some(error) = self.pending_error.take() {
             return Err(error);
         }
@@ -210,7 +216,7 @@ impl Pager {
         while page.len() < self.next_page_len && page_bytes < PAGE_BYTES_MAX {
             match records.next() {
                 Some(Ok(record)) => {
-                    page_bytes += record.document_bytes();
+                    page_bytes += record.size_bytes();
                     page.push(record);
                 }
                 Some(Err(error)) if page.is_empty() => return Err(error),
@@ -237,7 +243,7 @@ impl Pages {
         let warnings = self.tally.clone();
         let progress = pager.try_lock().map(|it| (it.records.is_some(), it.is_exhausted)).ok();
         let (has_begun, is_exhausted) = progress.unwrap_or((true, false));
-        let read_page = move || -> Result<WithWarnings<Vec<Record>>> {
+        let read_page = move || -> Result<WithWarnings<Vec<Item>>> {
             Ok(WithWarnings(
                 pager.lock().unwrap_or_else(PoisonError::into_inner).next_page()?,
                 warnings.clone(),

@@ -187,7 +187,7 @@ fn reopen_and_verify(
     let mut record_counts = [0; WRITER_COUNT];
     for (writer, record_count) in record_counts.iter_mut().enumerate() {
         let collection = database.collection(&format!("c{writer}"));
-        let Ok(changes) = collection.changes(None, None) else { continue };
+        let Ok(changes) = collection.revisions(None, None) else { continue };
         for record in changes {
             let record = record.expect("a record can be read");
             assert_eq!(

@@ -110,7 +110,7 @@ fn release_writer(writer: &mut Child) {
 /// Reports the sequence number of each record after `after_seq`.
 fn run_watcher(db: &Db, after_seq: u64) {
     for event in db.collection("events").watch(Some(LogPosition::Seq(after_seq))).unwrap() {
-        report_progress(event.unwrap().record.seq);
+        report_progress(event.unwrap().into_record().unwrap().seq);
     }
 }
 
@@ -276,7 +276,7 @@ fn processes_lose_nothing_and_do_nothing_twice_when_their_owner_is_killed() {
     let mut numbers_by_writer = BTreeMap::<u64, Vec<u64>>::new();
     let mut seqs = Vec::new();
     let mut expected_counter = 0;
-    for record in db.collection("events").changes(LogBound::Open, None).unwrap() {
+    for record in db.collection("events").revisions(LogBound::Open, None).unwrap() {
         let record = record.unwrap();
         let n = u64_field(&record, "n");
         numbers_by_writer.entry(u64_field(&record, "writer")).or_default().push(n);

@@ -10,6 +10,7 @@ use blockdb_tests::simulation::file_search;
 
 use crate::check_result::{CheckResult, ensure};
 use crate::deployments::{DB_FOLDER, Machine, OBJECTS_FOLDER};
+use crate::feed_copy::FeedCopy;
 use crate::life::LifeSimulation;
 use crate::model::{DOCUMENT_MARKER, Model, RecordState, key_text, record_document};
 use crate::steps::records;
@@ -17,6 +18,7 @@ use crate::steps::records;
 pub fn check_after_step(life: &mut LifeSimulation) -> CheckResult {
     check_records(life)?;
     check_repetitions(life)?;
+    check_feed_copies(life)?;
     check_verify_clean(&life.running_db.leader_db())?;
     life.running_db.check_alarms()?;
     for machine in life.running_db.machines() {
@@ -24,6 +26,16 @@ pub fn check_after_step(life: &mut LifeSimulation) -> CheckResult {
         check_encrypted(&machine, DB_FOLDER)?;
     }
     check_archive(life)
+}
+
+/// Checks the consumer that has followed the feed, and a new one. After a restore with a loss, a consumer starts again.
+fn check_feed_copies(life: &mut LifeSimulation) -> CheckResult {
+    if life.feed_copy.1 != life.lossy_restore_count {
+        life.feed_copy = (FeedCopy::default(), life.lossy_restore_count);
+    }
+    let db = life.db();
+    life.feed_copy.0.follow(&db)?;
+    FeedCopy::default().follow(&db)
 }
 
 /// The master keys of the operator open all objects, and nothing else does. If no node reports a pending
@@ -132,7 +144,7 @@ pub fn compare_with_model(model: &Model, now_us: i64, db: &Db) -> CheckResult<BT
     let mut missing = BTreeSet::new();
     for (name, model_collection) in &model.collections {
         let mut stored_records =
-            records_by_serial_number(db.collection(name).changes(None, None)?)?;
+            records_by_serial_number(db.collection(name).revisions(None, None)?)?;
         for entry in &model_collection.records {
             match stored_records.remove(&entry.serial_number) {
                 Some(record) => {

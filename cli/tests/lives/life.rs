@@ -14,6 +14,7 @@ use crate::defences::{self, TrackedDefence};
 use crate::deployments::{
     self, Bucket, BucketContent, Deployment, Machine, RunningDatabase, StopMode,
 };
+use crate::feed_copy::FeedCopy;
 use crate::model::{HOUR_US, Model};
 use crate::steps::{self, Step};
 
@@ -57,6 +58,8 @@ pub struct LifeSimulation {
     pub lossy_restore_count: u64,
     /// Whether each write of a record has a request id.
     pub has_named_writes: bool,
+    /// A copy from the feed, and the `lossy_restore_count` at its beginning.
+    pub feed_copy: (FeedCopy, u64),
     last_serial_number: u64,
     trace: Vec<String>,
     event_counts: EventCounts,
@@ -131,6 +134,7 @@ impl LifeSimulation {
             verifier_keys: keys,
             lossy_restore_count: 0,
             has_named_writes,
+            feed_copy: (FeedCopy::default(), 0),
             last_serial_number: 0,
             trace,
             event_counts: EventCounts::new(),

@@ -18,6 +18,7 @@
 //!   references gets the archive, as it is at that moment.
 //! - A restore to a moment has exactly the records until then, and a server without a required setting raises the alert.
 //! - In half of the lives, each write has a request id. A repetition stores nothing, also after years, erasures and restores.
+//! - A copy that is kept from the feed equals the database, and so does one that begins now.
 //! - A scrub finds the damage of a backup and nothing else. The next backup repairs it, and keeps the earlier states.
 //! - No object of the archive, and no remains of one, has an erased document after its removal was reported. No copy of a
 //!   database changes the objects of its original.
@@ -50,6 +51,7 @@ mod check_result;
 mod checks;
 mod defences;
 mod deployments;
+mod feed_copy;
 mod life;
 mod model;
 mod steps;

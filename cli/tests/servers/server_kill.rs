@@ -91,7 +91,7 @@ fn clients_of_a_killed_server_lose_nothing_and_do_nothing_twice() {
             let mut watched_seqs = Vec::new();
             loop {
                 let event = watch.next_within(wait::TIMEOUT).expect("the feed continues");
-                let record = event.expect("the next record arrives").record;
+                let record = event.expect("the next record arrives").into_record().unwrap();
                 if record.key == LAST_KEY {
                     return watched_seqs;
                 }
@@ -115,7 +115,7 @@ fn clients_of_a_killed_server_lose_nothing_and_do_nothing_twice() {
 
     let mut numbers_by_client: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     let mut seqs = Vec::new();
-    for record in db.collection("events").changes(None, None).unwrap() {
+    for record in db.collection("events").revisions(None, None).unwrap() {
         let record = record.unwrap();
         if record.key == LAST_KEY {
             continue;

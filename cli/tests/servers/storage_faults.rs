@@ -96,7 +96,7 @@ fn check_restored(folder: &Path, min_records: u64) {
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{:?}", report.faults);
     let mut count = 0;
-    for record in db.collection("events").changes(None, None).unwrap() {
+    for record in db.collection("events").revisions(None, None).unwrap() {
         let n = record.unwrap().document.get("n").unwrap().unwrap().as_i64();
         assert_eq!(n, Some(count), "a record is missing or doubled");
         count += 1;

@@ -204,7 +204,7 @@ fn rights_hold_in_calls_transactions_lists_and_feeds() {
     assert_eq!(names, ["acme.events"]);
     let events: Vec<_> = db.changes("", None).unwrap().map(|event| event.unwrap()).collect();
     assert_eq!(events.len(), 3);
-    assert!(events.iter().all(|event| event.record.collection == "acme.events"));
+    assert!(events.iter().all(|event| event.record().unwrap().collection == "acme.events"));
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn administrative_operations_and_refusals_are_in_the_audit_log() {
         Code::InvalidArgument
     );
     let auditor = fixture.login(&fixture.create_token("eve", &["auditor"], &[]));
-    assert!(auditor.collection(AUDIT_COLLECTION_NAME).changes(None, None).unwrap().count() > 5);
+    assert!(auditor.collection(AUDIT_COLLECTION_NAME).revisions(None, None).unwrap().count() > 5);
     auditor.collection(AUDIT_COLLECTION_NAME).prove(&first_audit_key(&fixture)).unwrap();
 }
 
@@ -292,7 +292,7 @@ fn a_tenant_stays_below_its_prefix_and_its_limits() {
     assert_eq!(error_code(db.stats()), Code::PermissionDenied);
     assert_eq!(error_code(db.verify(&Default::default(), &|_, _| {})), Code::PermissionDenied);
     assert_eq!(
-        error_code(db.collection("_audit").changes(None, None).map(drop)),
+        error_code(db.collection("_audit").revisions(None, None).map(drop)),
         Code::PermissionDenied
     );
     let events = db.create_collection("acme.events", Default::default()).unwrap();

@@ -18,17 +18,19 @@
 use std::fmt::Debug;
 use std::path::Path;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use crate::api::Db;
 use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
+use crate::api::feed::{Event, FeedQuery};
 use crate::api::find::aggregate::group_records;
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::info::CollectionInfo;
 use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
 use crate::api::operation::OperationExecution;
 use crate::api::operation_list::{OperationList, OperationResults};
-use crate::api::position::{Event, LogBound, LogSpan};
+use crate::api::position::{LogBound, LogSpan};
 use crate::api::range::KeyedDocument;
 use crate::api::record::{Record, RecordRef};
 use crate::api::request::RequestId;
@@ -41,7 +43,7 @@ use crate::api::watch::Stopper;
 use crate::backup::BackupReport;
 use crate::collection::CollectionId;
 use crate::database::Database;
-use crate::document::{Document, Object, Timestamp};
+use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::query::{Aggregate, Aggregation, EventTime};
 use crate::shard::entry::Actor;
@@ -67,10 +69,29 @@ pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
 /// Called after each committed batch with the number of items processed and the result so far.
 pub type OnBatchCommitted<'a> = &'a mut dyn FnMut(u64, &BulkResult);
 
-/// A feed that follows a log. It returns records as they are committed, and has no end.
+/// The position of a feed after events that it has left out.
+#[derive(Debug)]
+pub struct FeedProgress {
+    /// A feed that starts with this cursor misses nothing.
+    pub cursor: String,
+    /// The collection about which the cursor reveals something, if there is one.
+    pub collection: Option<String>,
+}
+
+/// A feed that follows a log. It returns events as they are committed, and has no end.
 pub trait ChangeFeed: Send {
     /// Returns the next event, or `None` if none was committed within `timeout`.
     fn next(&mut self, timeout: Duration) -> Result<Option<Event>>;
+    /// Whether its events have `ends_commit`. Otherwise all events of a commit must become available at once.
+    fn marks_commits(&self) -> bool {
+        false
+    }
+    /// Returns its position if it has left out events since the last one that it has returned.
+    fn take_progress(&mut self) -> Option<FeedProgress>;
+    /// Is ready if events may have been committed since `next` returned `None`. Returns `None` if the feed cannot know this.
+    fn poll_news(&self, _context: &mut Context<'_>) -> Option<Poll<()>> {
+        None
+    }
     /// Returns a handle that ends the feed from any thread. `next` then returns immediately, now and on later
     /// calls.
     fn stopper(&self) -> Stopper;
@@ -114,10 +135,10 @@ pub trait Engine: Debug + Send + Sync {
     ) -> Result<Option<CommitInfo>> {
         self.outcome(request)
     }
-    /// [`Db::changes`](crate::Db::changes), for all collections whose names begin with `prefix`
-    fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events>;
-    /// [`Db::watch`](crate::Db::watch)
-    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>>;
+    /// [`Db::changes_with`](crate::Db::changes_with), without `ends_commit`
+    fn changes(&self, query: &FeedQuery) -> Result<Events>;
+    /// [`Db::watch_with`](crate::Db::watch_with)
+    fn watch(&self, query: &FeedQuery) -> Result<Box<dyn ChangeFeed>>;
     /// [`Db::backup`](crate::Db::backup)
     fn backup(&self, dir: &Path) -> Result<BackupReport>;
     /// [`Db::close`](crate::Db::close)
@@ -194,15 +215,8 @@ pub trait Engine: Debug + Send + Sync {
     fn explain(&self, name: &str, query: &FindQuery) -> Result<Explain>;
     /// [`Collection::count`](crate::Collection::count) of all keys, or of those that match `query`
     fn count(&self, name: &str, query: Option<&FindQuery>) -> Result<u64>;
-    /// [`Collection::changes`](crate::Collection::changes)
-    fn changes(&self, name: &str, span: LogSpan) -> Result<Records>;
-    /// [`Collection::watch`](crate::Collection::watch)
-    fn watch(
-        &self,
-        name: &str,
-        after: LogBound,
-        filter: Option<&Object>,
-    ) -> Result<Box<dyn ChangeFeed>>;
+    /// [`Collection::revisions`](crate::Collection::revisions)
+    fn revisions(&self, name: &str, span: LogSpan) -> Result<Records>;
     /// [`Collection::get_verified`](crate::Collection::get_verified)
     fn get_verified(&self, name: &str, key: &str, trust: &Trust) -> Result<Record>;
     /// [`Collection::scan_verified`](crate::Collection::scan_verified)
@@ -342,4 +356,9 @@ pub trait TransactionSession: Debug + Send + Sync {
     fn enter(&self);
     /// Records that the current thread has left the function.
     fn leave(&self);
+}
+
+/// [`Db::changes_with`](crate::Db::changes_with) for any handle.
+pub(super) fn read_changes(engine: &dyn Engine, query: &FeedQuery) -> Result<Events> {
+    Ok(Box::new(crate::api::feed::mark_commits(engine.changes(query)?)))
 }

@@ -1,8 +1,9 @@
-//! Positions in a collection's log, in the forms that callers may use, and the events of a feed.
+//! Positions in a collection's log, in the forms that callers may use.
 //!
 //! | form | example | identifies its log |
 //! |---|---|---|
 //! | sequence number | `17` | no |
+//! | the start | `start` | no |
 //! | time | `2026-01-31T12:00:00Z` | no; it is the same moment in every log |
 //! | record | `17@2026-01-31T12:00:00.000000Z` | by its commit time, which differs in any other log |
 //! | event | the `cursor` of an event | by its collection and commit time |
@@ -32,7 +33,7 @@ pub enum LogPosition {
 /// let first = events.insert(("e-1", doc! {}))?;
 /// events.insert(("e-2", doc! {}))?;
 /// let place = LogBound::from(&first).to_string(); // 1@2026-01-31T12:00:00.000000Z
-/// let later = events.changes(LogBound::parse(&place)?, None)?.next().expect("e-2")?;
+/// let later = events.revisions(LogBound::parse(&place)?, None)?.next().expect("e-2")?;
 /// assert_eq!(later.key, "e-2");
 /// # Ok::<(), blockdb::Error>(())
 /// ```
@@ -100,8 +101,14 @@ impl std::fmt::Display for LogPosition {
 }
 
 impl LogBound {
+    /// The position before all records. Its text is `start`.
+    pub const START: LogBound = LogBound::Place(LogPosition::Time(Timestamp::from_micros(0)));
+
     /// Parses a position in any of its forms.
     pub fn parse(text: &str) -> Result<LogBound> {
+        if text == "start" {
+            return Ok(LogBound::START);
+        }
         if let Ok(position) = LogPosition::parse(text) {
             return Ok(LogBound::Place(position));
         }
@@ -112,7 +119,7 @@ impl LogBound {
         }
         FeedPosition::decode(text).map(LogBound::Event).ok_or_else(|| {
             Error::invalid(format!(
-                "invalid cursor {text:?}; use a sequence number, a time such as 2026-01-31T12:00:00Z, a \
+                "invalid cursor {text:?}; use \"start\", a sequence number, a time such as 2026-01-31T12:00:00Z, a \
                  record's number and time (17@2026-01-31T12:00:00.000000Z), or the cursor of an event"
             ))
         })
@@ -121,6 +128,19 @@ impl LogBound {
     /// Parses an optional position; `None` gives [`LogBound::Open`].
     pub fn parse_optional(text: Option<&str>) -> Result<LogBound> {
         text.map_or(Ok(LogBound::Open), LogBound::parse)
+    }
+
+    /// Parses the position after which a watch begins. Without one, or with `now`, it begins with the next commit. An empty one is
+    /// refused, because it is usually the saved cursor of a consumer that has none yet.
+    pub fn parse_watch_start(text: Option<&str>) -> Result<LogBound> {
+        match text {
+            None | Some("now") => Ok(LogBound::Open),
+            Some("") => Err(Error::invalid(
+                "the cursor of this watch is empty; pass \"start\" to begin with the first record, or \"now\" to begin with the \
+                 next commit",
+            )),
+            Some(text) => LogBound::parse(text),
+        }
     }
 
     /// Returns the moment of a query that is given as a time (RFC 3339) or another position, or as a sequence number.
@@ -181,16 +201,6 @@ impl std::fmt::Display for LogBound {
             LogBound::Event(feed_position) => f.write_str(&feed_position.encode()),
         }
     }
-}
-
-/// A record of a feed over one or many collections.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Event {
-    /// The committed record.
-    pub record: Record,
-    /// An opaque position. A feed that starts with this cursor continues after this event. It is also a valid
-    /// position in the log of the record's collection.
-    pub cursor: String,
 }
 
 #[cfg(test)]

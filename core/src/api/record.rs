@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::ser::{Serialize, SerializeMap, SerializeStruct, Serializer};
 
 use crate::api::find::Page;
-use crate::api::position::{Event, LogBound};
+use crate::api::position::LogBound;
 use crate::document::{Document, DocumentRef, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
@@ -176,7 +176,7 @@ impl Record {
     /// use blockdb::{LogBound, doc};
     /// let saved: String = events.insert(("e-1", doc! {}))?.cursor();
     /// events.insert(("e-2", doc! {}))?;
-    /// let next = events.changes(LogBound::parse(&saved)?, None)?.next().expect("e-2")?;
+    /// let next = events.revisions(LogBound::parse(&saved)?, None)?.next().expect("e-2")?;
     /// assert_eq!(next.key, "e-2");
     /// # Ok::<(), blockdb::Error>(())
     /// ```
@@ -244,16 +244,6 @@ impl Serialize for Record {
             fields.serialize_entry("actor", actor)?;
         }
         fields.serialize_entry("document", &self.document)?;
-        fields.end()
-    }
-}
-
-/// Has the fields `cursor` and `record`, as in the HTTP API.
-impl Serialize for Event {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut fields = serializer.serialize_struct("Event", 2)?;
-        fields.serialize_field("cursor", &self.cursor)?;
-        fields.serialize_field("record", &self.record)?;
         fields.end()
     }
 }

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use crate::api::engine::ChangeFeed;
-use crate::api::position::Event;
-use crate::error::{Code, Result};
+use crate::api::engine::{ChangeFeed, Engine};
+use crate::api::feed::{Event, FeedQuery};
+use crate::api::position::LogBound;
+use crate::error::{Code, Error, Result};
 use crate::host::suspension;
 use crate::query::Warning;
 
@@ -24,6 +26,8 @@ pub struct Watch {
     feed: Option<Box<dyn ChangeFeed>>,
     /// The position after the last returned event, or the start.
     cursor: Option<String>,
+    /// The event that was read to find out whether the one before ends its commit.
+    next_event: Option<Event>,
 }
 
 /// Ends a [`Watch`] from another thread, also while it waits there.
@@ -61,12 +65,16 @@ impl std::fmt::Debug for Stopper {
 }
 
 impl Watch {
-    pub(crate) fn new(feed: Box<dyn ChangeFeed>) -> Self {
-        Watch { cursor: feed.start_cursor(), feed: Some(feed) }
+    pub(super) fn begin(engine: &dyn Engine, query: &FeedQuery) -> Result<Self> {
+        if query.until != LogBound::Open {
+            return Err(Error::invalid("a watch has no end; use `changes` with `until`"));
+        }
+        let feed = engine.watch(query)?;
+        Ok(Watch { cursor: feed.start_cursor(), feed: Some(feed), next_event: None })
     }
 
-    /// Returns the position after the last event that this watch has returned, or else its start. A new watch with this
-    /// cursor continues there. It is also available after an error. It is `None` only if a server has not reported the start.
+    /// Returns the position after the last event that this watch has returned or filtered out, or else its start. A new watch
+    /// with this cursor continues there. It is also available after an error. It is `None` only if a server has not reported the start.
     ///
     /// ```
     /// # let db = blockdb::Db::open(":memory:")?;
@@ -74,7 +82,7 @@ impl Watch {
     /// let news = db.watch("", None)?;
     /// events.insert(("e-1", blockdb::doc! {}))?;
     /// let mut continued = db.watch("", news.cursor())?;
-    /// assert_eq!(continued.next().expect("it has not ended")?.record.key, "e-1");
+    /// assert_eq!(continued.next().expect("it has not ended")?.record().expect("e-1").key, "e-1");
     /// # Ok::<(), blockdb::Error>(())
     /// ```
     pub fn cursor(&self) -> Option<&str> {
@@ -104,8 +112,43 @@ impl Watch {
     /// Errors: `closed`; `collection_not_found` after the collection was dropped; `unavailable` if, at the end of `timeout`,
     /// the server has been away for longer than the timeout of the client. The watch can be read again after `unavailable`.
     pub fn next_within(&mut self, timeout: Duration) -> Result<Option<Event>> {
+        self.take_event(|feed| feed.next(timeout))
+    }
+
+    /// Returns the next event, for which `wait` waits if there is none yet. An error does not move the watch.
+    fn take_event(
+        &mut self,
+        wait: impl FnOnce(&mut dyn ChangeFeed) -> Result<Option<Event>>,
+    ) -> Result<Option<Event>> {
         let Some(feed) = &mut self.feed else { return Ok(None) };
-        Ok(feed.next(timeout)?.inspect(|event| self.advance_cursor(event)))
+        if self.next_event.is_none() {
+            self.next_event = wait(&mut **feed)?;
+        }
+        let Some(event) = &mut self.next_event else {
+            self.cursor = feed.take_progress().map(|it| it.cursor).or(self.cursor.take());
+            return Ok(None);
+        };
+        let mut following = None;
+        if !feed.marks_commits() && !event.ends_commit {
+            following = feed.next(Duration::ZERO)?;
+            // A feed that was interrupted returns nothing, also within a commit.
+            if following.is_none()
+                && (feed.stopper().is_stopped()
+                    || suspension::run_suspendable(suspension::is_cancelled))
+            {
+                return Ok(None);
+            }
+            let time = event.item.timestamp();
+            event.ends_commit = following.as_ref().is_none_or(|it| it.item.timestamp() != time);
+        }
+        self.cursor = Some(event.cursor.clone());
+        Ok(std::mem::replace(&mut self.next_event, following))
+    }
+
+    /// Is ready if events may have been committed since a call returned none. Returns `None` if the caller has to try regularly.
+    #[doc(hidden)]
+    pub fn poll_news(&self, context: &mut Context<'_>) -> Option<Poll<()>> {
+        self.feed.as_ref()?.poll_news(context)
     }
 
     /// Waits for the next event, at most for `timeout`. Returns it with the following events that are available,
@@ -118,14 +161,13 @@ impl Watch {
     /// Like [`Watch::next_batch`], but returns the warning `feed_interrupted` instead of printing it. It then returns early, and
     /// without events. The watch has not ended, so call this again.
     pub fn page_or_warning(&mut self, timeout: Duration) -> Result<(Vec<Event>, Option<Warning>)> {
-        let Some(feed) = &mut self.feed else { return Ok((Vec::new(), None)) };
-        let (first, warning) = feed.next_or_warning(timeout)?;
-        let first = first.inspect(|event| self.advance_cursor(event));
+        let mut warning = None;
+        let first = self.take_event(|feed| {
+            let event;
+            (event, warning) = feed.next_or_warning(timeout)?;
+            Ok(event)
+        })?;
         Ok((self.fill_page(first), warning))
-    }
-
-    fn advance_cursor(&mut self, event: &Event) {
-        self.cursor.get_or_insert_default().clone_from(&event.cursor);
     }
 
     /// Returns the event `next` with the following ones that are available.
@@ -133,7 +175,7 @@ impl Watch {
         let mut page = Vec::new();
         let mut bytes = 0;
         while let Some(event) = next {
-            bytes += event.record.document.len_bytes();
+            bytes += event.item.size_bytes();
             page.push(event);
             let is_full = page.len() >= PAGE_EVENTS_MAX || bytes >= PAGE_BYTES;
             // An error does not move the feed. So the next page tries again, and reports it if it lasts.

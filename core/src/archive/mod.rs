@@ -36,8 +36,8 @@ use claims::ArchiveClaims;
 pub use claims::OWNERSHIP_CLAIMS_FILE;
 pub use object_store::{ArchiveStore, ArchiveTraffic};
 pub use owner_marker::{
-    MarkerFolder, OWNER_FOLDER, OwnerMarker, WritableMarkerFolder, check_store_capabilities,
-    contention_error,
+    MarkerFolder, OWNER_FOLDER, OwnerMarker, SuccessorLink, WritableMarkerFolder,
+    check_store_capabilities, contention_error,
 };
 pub(crate) use ownership::ArchiveIdentity;
 use ownership::OwnershipState;

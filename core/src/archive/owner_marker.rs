@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use super::claims::ArchiveClaim;
 use super::{ArchiveStore, ObjectStore};
-use crate::backup::ownership::SuccessorLink;
 use crate::error::{Code, Error, Result};
 
 /// The folder of markers and probes, next to those of the collections.
@@ -52,6 +51,22 @@ pub struct OwnerMarker {
     /// For a backup that has ended: where the backups continue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continued: Option<SuccessorLink>,
+}
+
+/// Leads from a backup that has ended to the next one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SuccessorLink {
+    /// The address of the next backup.
+    #[serde(rename = "place")]
+    pub destination: String,
+    /// The same address from the backup that has ended, as `restore-7` or `../restore-7`. It stays valid if both backups
+    /// are copied or moved together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relative: Option<String>,
+    /// When its database has replaced the earlier one, in microseconds since 1970.
+    pub time_us: i64,
+    /// The time of the state with which that database began, RFC 3339. `None` if no time describes it.
+    pub restored: Option<String>,
 }
 
 /// The folder that has the markers of an archive or of a backup. Names are relative to it.

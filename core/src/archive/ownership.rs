@@ -49,7 +49,7 @@ pub(crate) struct ArchiveIdentity {
 
 impl ArchiveIdentity {
     /// Whether the database existed before a folder that was created at `folder_created_us`.
-    pub(crate) fn predates_folder(&self, folder_created_us: Option<i64>) -> bool {
+    pub(super) fn predates_folder(&self, folder_created_us: Option<i64>) -> bool {
         let creation_times = folder_created_us.zip(self.created_us);
         creation_times.is_some_and(|(folder_created_us, created_us)| {
             folder_created_us > created_us + COPY_THRESHOLD_US

@@ -7,7 +7,6 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
 use crate::archive::claims::{ArchiveClaim, ArchiveClaims};
 use crate::archive::ownership_rules::{OwnershipEvidence, OwnershipStatus, decide_ownership};
@@ -23,29 +22,13 @@ use crate::error::{Code, Error, Result};
 
 /// The folder of the markers in a destination.
 pub const MARKER_FOLDER: &str = "owners";
-/// The file in which destinations of 0.3 have their [`SuccessorLink`].
+/// The file in which destinations of 0.3 have the link to their successor.
 pub const SUCCESSOR_LINK_FILE: &str = "continued";
 /// A destination that is copied elsewhere has an earlier token. These are the tokens of about ten days.
 const TOKENS_MAX: usize = 1000;
 /// A folder remembers its tokens for this many destinations.
 const CLAIMS_MAX: usize = 8;
 const FILE_BYTES_MAX: usize = 1 << 20;
-
-/// Leads from a backup that has ended to the next one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SuccessorLink {
-    /// The address of the next backup.
-    #[serde(rename = "place")]
-    pub destination: String,
-    /// The same address from the backup that has ended, as `restore-7` or `../restore-7`. It stays valid if both backups
-    /// are copied or moved together.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub relative: Option<String>,
-    /// When its database has replaced the earlier one, in microseconds since 1970.
-    pub time_us: i64,
-    /// The time of the state with which that database began, RFC 3339. `None` if no time describes it.
-    pub restored: Option<String>,
-}
 
 impl OwnerMarker {
     /// Whether the copy with this log generation is the owner of the backup, is older, or has lost the backup to it.
@@ -57,19 +40,20 @@ impl OwnerMarker {
 impl BackupManager<'_> {
     /// What this folder may do to a `marker` that has its log generation.
     pub fn ownership(&self, marker: &OwnerMarker) -> Result<OwnershipStatus> {
-        let cluster = self.cluster_name();
-        if cluster.as_ref().is_some_and(|name| marker.owners.contains_key(name)) {
+        // A cluster and a backup by hand have their name as their token.
+        let name = self.owner_name()?;
+        if marker.owners.get(&name) == Some(&name) {
             return Ok(OwnershipStatus::Owner);
         }
         // The first node of a new cluster is still in the marker with its folder.
-        let archive = &self.shard.env.archive;
-        let folder = archive.fingerprint()?;
+        let folder = self.shard.env.archive.fingerprint()?;
         let claims = self.claims()?;
         let evidence = OwnershipEvidence {
             fingerprint: &folder.hash,
             log_generation: marker.log_generation,
-            is_replica: cluster.is_some(),
-            is_newer_than_database: archive.identity().predates_folder(folder.created_us),
+            is_replica: self.cluster_name().is_some(),
+            // The first marker follows a backup, so a folder without a claim has nothing there to dispute.
+            is_newer_than_database: true,
             claims: &claims,
             claimed_term: claims.claims.iter().find(|it| it.id == marker.id).map(|it| it.term),
             has_objects: true,
@@ -90,14 +74,15 @@ impl BackupManager<'_> {
         Ok(self.cluster_name().is_none() && created_us > Some(time_us))
     }
 
-    /// Makes this folder or cluster the only owner in `marker`, which the caller then writes. A folder gets a new token. It
-    /// remembers the earlier ones too, because the destination may never get this marker.
-    pub fn enter_as_owner(&self, marker: &mut OwnerMarker) -> Result<()> {
+    /// Makes this folder or cluster the only owner in `marker`, which the caller then writes. A folder that `renews_token` gets a
+    /// new one. It remembers the earlier ones too, because the destination may never get this marker.
+    pub fn enter_as_owner(&self, marker: &mut OwnerMarker, renews_token: bool) -> Result<()> {
         let env = &self.shard.env;
         if marker.id.is_empty() {
             marker.id = env.archive.new_token();
         }
-        if let Some(name) = self.cluster_name() {
+        if self.cluster_name().is_some() || !renews_token {
+            let name = self.owner_name()?;
             marker.owners = [(name.clone(), name)].into();
             return Ok(());
         }

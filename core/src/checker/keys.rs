@@ -26,7 +26,7 @@ pub fn load_trusted_keys(
     if recorded_keys.iter().any(is_new) {
         // These records need no proof, because both keys sign each rotation.
         let read_result =
-            db.collection(SYSTEM_COLLECTION_NAME).changes(None, None).and_then(|records| {
+            db.collection(SYSTEM_COLLECTION_NAME).revisions(None, None).and_then(|records| {
                 for record in records {
                     let record = record?;
                     if record.key.starts_with(KEY_PAIR_RECORD_PREFIX) && record.revision == 1 {

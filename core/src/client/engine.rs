@@ -13,6 +13,7 @@ use crate::api::engine::{
     ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, ReadOnlyOpener, Records,
     TransactionSession,
 };
+use crate::api::feed::{Event, FeedItem, FeedQuery, FeedScope};
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
 use crate::api::operation::OperationExecution;
@@ -26,15 +27,15 @@ use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
 use crate::backup::BackupReport;
 use crate::client::client::RemoteEngine;
-use crate::client::feed::{FeedCursor, RemoteFeed};
+use crate::client::feed::{RemoteFeed, warn_of_missing_removals};
 use crate::client::session::RemoteSession;
 use crate::client::stream::resuming::RemainingRead;
 use crate::client::transport::writes::Verdicts;
 use crate::client::transport::{ClientTransport, RetryPolicy, call_rpc, grpc_call_fn, read_rpc};
 use crate::client::{import, multipart, named_operations, verified, wire};
 use crate::collection::CollectionId;
-use crate::document::{Document, Object};
-use crate::error::{Error, Result};
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
 use crate::host::suspension;
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
@@ -120,16 +121,28 @@ impl Engine for RemoteEngine {
         Ok((!transaction.is_empty()).then_some(CommitInfo { transaction, timestamp, records }))
     }
 
-    // The feed of all collections with this prefix. It ends at the present, while that of `watch_of` continues.
-    fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
-        let feed_cursor = FeedCursor::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
-        RemoteFeed::begin(self.transport.clone(), feed_cursor, None, false)
-            .map(|feed| Box::new(feed) as Events)
+    fn changes(&self, query: &FeedQuery) -> Result<Events> {
+        let FeedQuery { scope, after, until, filter } = query;
+        match (RemoteFeed::begin(self.transport.clone(), query, false), scope) {
+            // A server of 0.3 has the past of one collection only as its revisions. Any other one refuses this call too.
+            (Err(error), FeedScope::Collection(name))
+                if error.code() == Code::InvalidArgument && filter.is_none() =>
+            {
+                let records = self.revisions(name, LogSpan { after: *after, until: *until })?;
+                warn_of_missing_removals();
+                let to_event = |record: Record| Event {
+                    cursor: record.cursor(),
+                    item: FeedItem::Record(record),
+                    ends_commit: false,
+                };
+                Ok(Box::new(records.map(move |record| record.map(to_event))))
+            }
+            (feed, _) => Ok(Box::new(feed?)),
+        }
     }
 
-    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>> {
-        let feed_cursor = FeedCursor::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
-        Ok(Box::new(RemoteFeed::begin(self.transport.clone(), feed_cursor, None, true)?))
+    fn watch(&self, query: &FeedQuery) -> Result<Box<dyn ChangeFeed>> {
+        Ok(Box::new(RemoteFeed::begin(self.transport.clone(), query, true)?))
     }
 
     fn backup(&self, dir: &Path) -> Result<BackupReport> {
@@ -317,19 +330,8 @@ impl Engine for RemoteEngine {
         Ok(response.count)
     }
 
-    fn changes(&self, name: &str, span: LogSpan) -> Result<Records> {
+    fn revisions(&self, name: &str, span: LogSpan) -> Result<Records> {
         RemainingRead::Changes(span).read(&self.transport, name)
-    }
-
-    fn watch(
-        &self,
-        name: &str,
-        after: LogBound,
-        filter: Option<&Object>,
-    ) -> Result<Box<dyn ChangeFeed>> {
-        let filter = filter.map(wire::encode_object).transpose()?;
-        let feed_cursor = FeedCursor::Collection(name.to_owned(), after);
-        Ok(Box::new(RemoteFeed::begin(self.transport.clone(), feed_cursor, filter, true)?))
     }
 
     fn get_verified(&self, name: &str, key: &str, trust: &Trust) -> Result<Record> {

@@ -8,7 +8,7 @@ mod connecting;
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use blockdb_proto::v1;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
-use crate::api::engine::ChangeFeed;
-use crate::api::position::{Event, LogBound, LogPosition};
+use crate::api::engine::{ChangeFeed, FeedProgress};
+use crate::api::feed::{Event, FeedQuery, FeedScope};
+use crate::api::position::LogBound;
 use crate::api::watch::Stopper;
 use crate::client::completion::{call_waker, poll_once};
-use crate::client::status::error_from_grpc_status;
 use crate::client::transport::{BoxedFuture, ClientTransport, RetryPolicy, is_transient};
 use crate::client::wire;
 use crate::document::Timestamp;
@@ -30,7 +30,7 @@ use crate::host::suspension::{self, run_suspendable};
 use crate::host::warnings::warn;
 use crate::query::Warning;
 
-use connecting::{StreamAndMessage, open_stream, reopen_stream};
+use connecting::{StreamAndMessage, next_message, open_stream, reopen_stream};
 
 /// An outage gives a warning after this time, or after the timeout of the client if that is shorter. A restart of a server
 /// or an election usually ends earlier.
@@ -38,32 +38,12 @@ const WARNING_DELAY_MAX: Duration = Duration::from_secs(5);
 /// The code of this warning.
 const OUTAGE_WARNING_CODE: &str = "feed_interrupted";
 
-/// The logs that a feed follows, and its current position.
-#[derive(Clone, Debug)]
-pub enum FeedCursor {
-    /// One collection, after a position.
-    Collection(String, LogBound),
-    /// All collections whose names begin with a prefix, after a cursor.
-    Prefix(String, Option<String>),
-}
-
-impl FeedCursor {
-    /// Sets the position of a feed that was requested from the next commit on.
-    fn start_at(&mut self, time: Timestamp) {
-        match self {
-            FeedCursor::Collection(_, after) => *after = LogBound::Place(LogPosition::Time(time)),
-            FeedCursor::Prefix(_, cursor) => *cursor = Some(time.to_string()),
-        }
-    }
-
-    /// The position as a cursor. `None` if a server has not reported where the feed begins.
-    fn position(&self) -> Option<String> {
-        match self {
-            FeedCursor::Collection(_, LogBound::Open) => None,
-            FeedCursor::Collection(_, after) => Some(after.to_string()),
-            FeedCursor::Prefix(_, cursor) => cursor.clone(),
-        }
-    }
+/// Prints once that the feeds of this process lack removals.
+pub fn warn_of_missing_removals() {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        warn("the server has version 0.3, so its feeds report no erasures, and can split commits; upgrade it")
+    });
 }
 
 /// The result of a wait for the next message. `None` if the feed was stopped or its client closed.
@@ -85,17 +65,21 @@ struct Outage {
 pub struct RemoteFeed {
     /// The connections of the client that has begun the feed.
     transport: Arc<ClientTransport>,
-    /// Advances with each returned event, so that a new connection resumes after this event.
-    cursor: FeedCursor,
-    /// The filter that the server applies. Each new connection sends it again.
-    filter: Option<v1::Document>,
-    /// True if the feed continues with new commits, false if it ends at the present.
-    is_live: bool,
+    /// What each new connection asks for, except for its start.
+    request: v1::FeedRequest,
+    /// Advances with each returned event, so that a new connection resumes after this event. It is open if a server has not
+    /// reported where the feed begins.
+    after: LogBound,
+    /// Whether `after` has passed records that the filter has left out.
+    has_progress: bool,
+    /// Whether the server of the last message sends removals and the ends of commits.
+    has_removals: bool,
     /// The wait for the next message, or for a new stream during an outage. `None` after the end and after an error.
     pending_receive: Option<BoxedFuture<ReceivedMessage>>,
     outage: Option<Outage>,
     /// The events of the last message that were not returned yet.
     buffered_events: std::vec::IntoIter<v1::Event>,
+    buffered_removal: Option<v1::Removal>,
     /// An error that the next call returns.
     deferred_error: Option<Error>,
     /// Lets another thread end the feed.
@@ -105,29 +89,37 @@ pub struct RemoteFeed {
 }
 
 impl RemoteFeed {
-    /// Begins a feed.
+    /// Begins a feed. If it `is_live`, it continues with new commits. Otherwise it ends at the present.
     pub fn begin(
         transport: Arc<ClientTransport>,
-        cursor: FeedCursor,
-        filter: Option<v1::Document>,
+        query: &FeedQuery,
         is_live: bool,
     ) -> Result<RemoteFeed> {
-        let buffered_events = Vec::new().into_iter();
+        let scope = match query.scope.clone() {
+            FeedScope::Collection(name) => v1::feed_request::Scope::Collection(name),
+            FeedScope::Prefix(prefix) => v1::feed_request::Scope::Prefix(prefix),
+        };
+        let request = v1::FeedRequest {
+            scope: Some(scope),
+            follow: is_live,
+            filter: query.filter.as_ref().map(wire::encode_object).transpose()?,
+            until: wire::encode_log_bound(query.until),
+            ..Default::default()
+        };
         let stop_signal = Arc::new(Notify::new());
         let stopper_signal = stop_signal.clone();
-        let stopper = Stopper::new(move || stopper_signal.notify_one());
-        let pending_receive = None;
-        let deferred_error = None;
         let mut feed = RemoteFeed {
             transport,
-            cursor,
-            filter,
-            is_live,
-            pending_receive,
+            request,
+            after: query.after,
+            has_progress: false,
+            has_removals: false,
+            pending_receive: None,
             outage: None,
-            buffered_events,
-            deferred_error,
-            stopper,
+            buffered_events: Vec::new().into_iter(),
+            buffered_removal: None,
+            deferred_error: None,
+            stopper: Stopper::new(move || stopper_signal.notify_one()),
             stop_signal,
         };
         feed.connect()?;
@@ -136,22 +128,23 @@ impl RemoteFeed {
 
     /// The request for the events after the current position.
     fn request(&self) -> v1::FeedRequest {
-        let mut request = v1::FeedRequest {
-            follow: self.is_live,
-            filter: self.filter.clone(),
-            ..Default::default()
-        };
-        match &self.cursor {
-            FeedCursor::Collection(name, after) => {
-                request.scope = Some(v1::feed_request::Scope::Collection(name.clone()));
-                request.after = wire::encode_log_bound(*after);
-            }
-            FeedCursor::Prefix(prefix, cursor) => {
-                request.scope = Some(v1::feed_request::Scope::Prefix(prefix.clone()));
-                request.cursor = cursor.clone();
-            }
+        v1::FeedRequest { after: wire::encode_log_bound(self.after), ..self.request.clone() }
+    }
+
+    fn cursor(&self) -> Option<String> {
+        (self.after != LogBound::Open).then(|| self.after.to_string())
+    }
+
+    /// Refuses a server of 0.3 if it would ignore a part of the request.
+    fn check_old_server(&self) -> Result<()> {
+        let v1::FeedRequest { scope, filter, until, .. } = &self.request;
+        let is_prefix = matches!(scope, Some(v1::feed_request::Scope::Prefix(_)));
+        if until.is_some() || is_prefix && filter.is_some() {
+            let detail = "the server has version 0.3, whose feeds of several collections take no filter and no end; upgrade it";
+            return Err(Error::new(Code::Unsupported, detail));
         }
-        request
+        warn_of_missing_removals();
+        Ok(())
     }
 
     /// Connects within the timeout of a call.
@@ -218,19 +211,25 @@ impl RemoteFeed {
         self.outage = None;
         match received.transpose()? {
             None => self.transport.check_open().map(|()| false),
-            Some((mut stream, Some(events))) => {
-                // The time after which a feed begins that was requested from the next commit on.
-                if let Some(time_us) = events.begins_us {
-                    self.cursor.start_at(Timestamp::from_micros(time_us));
+            Some((stream, Some(message))) => {
+                self.has_removals = message.has_removals;
+                if !message.has_removals {
+                    self.check_old_server()?;
                 }
-                self.buffered_events = events.events.into_iter();
-                self.pending_receive = Some(self.until_stopped(async move {
-                    let message = stream.message().await;
-                    Ok((stream, message.map_err(|status| error_from_grpc_status(&status))?))
-                }));
+                // The time after which a feed begins that was requested from the next commit on.
+                if let Some(time_us) = message.begins_us {
+                    self.after = Timestamp::from_micros(time_us).into();
+                }
+                if let Some(cursor) = &message.cursor {
+                    (self.after, self.has_progress) = (LogBound::parse(cursor)?, true);
+                }
+                self.buffered_events = message.events.into_iter();
+                self.buffered_removal = message.removal;
+                let next = next_message(stream, self.request.follow);
+                self.pending_receive = Some(self.until_stopped(next));
                 Ok(true)
             }
-            Some((_, None)) if self.is_live => {
+            Some((_, None)) if self.request.follow => {
                 let detail = "the server ended the feed, because it is stopping";
                 Err(Error::new(Code::Unavailable, detail))
             }
@@ -270,14 +269,14 @@ impl RemoteFeed {
     }
 
     fn pop_event(&mut self) -> Option<Result<Event>> {
-        let event = wire::decode_event(self.buffered_events.next()?);
-        if let Ok(event) = &event {
-            match &mut self.cursor {
-                FeedCursor::Collection(_, after) => *after = LogBound::from(&event.record),
-                FeedCursor::Prefix(_, cursor) => *cursor = Some(event.cursor.clone()),
-            }
-        }
-        Some(event)
+        let event = match self.buffered_events.next() {
+            Some(event) => wire::decode_event(event),
+            None => wire::decode_removal(self.buffered_removal.take()?),
+        };
+        Some(event.and_then(|event| {
+            (self.after, self.has_progress) = (LogBound::parse(&event.cursor)?, false);
+            Ok(event)
+        }))
     }
 }
 
@@ -300,8 +299,17 @@ impl ChangeFeed for RemoteFeed {
         self.next_with(timeout, RemoteFeed::next_until)
     }
 
+    fn marks_commits(&self) -> bool {
+        self.has_removals
+    }
+
+    fn take_progress(&mut self) -> Option<FeedProgress> {
+        let cursor = std::mem::take(&mut self.has_progress).then(|| self.after.to_string())?;
+        Some(FeedProgress { cursor, collection: None })
+    }
+
     fn start_cursor(&self) -> Option<String> {
-        self.cursor.position()
+        self.cursor()
     }
 
     fn stopper(&self) -> Stopper {
@@ -408,7 +416,7 @@ impl RemoteFeed {
     }
 
     fn describe_outage(&self, outage: &Outage, now: Instant) -> String {
-        let position = self.cursor.position().map(|cursor| format!(" after the cursor {cursor}"));
+        let position = self.cursor().map(|cursor| format!(" after the cursor {cursor}"));
         format!(
             "the feed has been disconnected for {} ms, and keeps trying to continue{}: {}",
             (now - outage.began_at).as_millis(),
@@ -422,6 +430,7 @@ impl Iterator for RemoteFeed {
     type Item = Result<Event>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        let mut has_reconnected = false;
         loop {
             if let Some(event) = self.pop_event() {
                 return Some(event);
@@ -430,9 +439,10 @@ impl Iterator for RemoteFeed {
             match received.and_then(|received| self.handle_message(received)) {
                 Ok(true) => {}
                 Ok(false) => return None,
-                // The server has disconnected this slow reader. The new stream also includes the events committed
-                // meanwhile.
-                Err(error) if error.code() == Code::RateLimited => {
+                // The server is gone, or has disconnected this slow reader. The new stream also includes the events
+                // committed meanwhile.
+                Err(error) if is_transient(&error) && !has_reconnected => {
+                    has_reconnected = true;
                     if let Err(error) = suspension::run_blocking(|| self.connect()) {
                         return Some(Err(error));
                     }

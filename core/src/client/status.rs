@@ -107,18 +107,14 @@ pub fn error_from_grpc_status(status: &Status) -> Error {
     let details = status.get_error_details();
     let info = details.error_info().filter(|info| info.domain == DOMAIN);
     let Some((code, info)) = info.and_then(|info| Some((Code::parse(&info.reason)?, info))) else {
-        let status_message = status_text(status);
-        return match status_message.contains(MALFORMED_TEXT) {
-            // A repeated call would get the same response.
-            true => {
-                Error::new(Code::Internal, format!("the response was malformed: {status_message}"))
-            }
-            false if status_message.contains(CONNECTION_LOST_TEXT) => Error::new(
-                from_grpc_code(status),
-                "the connection ended during the call; the server, or the process that has the folder open, may have \
-                 stopped",
+        // Only a status from the connection has a cause.
+        let has_lost_connection = std::error::Error::source(status).is_some() && !is_unsent(status);
+        let error = Error::new(from_grpc_code(status), status_text(status));
+        return match has_lost_connection {
+            true => error.with_context(
+                "the connection ended during the call; the server, or the process that has the folder open, may have stopped",
             ),
-            false => Error::new(from_grpc_code(status), status_message),
+            false => error,
         };
     };
     let violations =
@@ -167,11 +163,6 @@ pub fn is_server_error(status: &Status) -> bool {
     let details = status.get_error_details();
     details.error_info().is_some_and(|info| info.domain == DOMAIN)
 }
-
-/// The text of the HTTP/2 library for a response that violates the protocol.
-const MALFORMED_TEXT: &str = "unspecific protocol error detected";
-/// The text of the HTTP library for a response whose connection was lost.
-const CONNECTION_LOST_TEXT: &str = "error reading a body from connection";
 
 /// Returns the text of a status without a BlockDB code, with its causes.
 fn status_text(status: &Status) -> String {
@@ -398,16 +389,9 @@ mod tests {
         );
         let lost = error_from_grpc_status(&Status::unavailable("connection refused"));
         assert_eq!((lost.code(), lost.retryable()), (Code::Unavailable, true));
-        let truncated = error_from_grpc_status(&Status::unknown(format!(
-            "h2 protocol error: {CONNECTION_LOST_TEXT}"
-        )));
-        assert!(
-            truncated.detail().starts_with("the connection ended during the call"),
-            "{truncated}"
-        );
-        let malformed = "h2 protocol error: http2 error: unspecific protocol error detected";
-        let malformed = error_from_grpc_status(&Status::internal(malformed));
-        assert_eq!((malformed.code(), malformed.retryable()), (Code::Internal, false));
+        // A proxy can answer with any code. Only one of BlockDB is final.
+        let foreign = error_from_grpc_status(&Status::internal("unspecific protocol error"));
+        assert_eq!((foreign.code(), foreign.retryable()), (Code::Unavailable, true));
     }
 
     #[test]

@@ -4,9 +4,10 @@
 use blockdb_proto::v1;
 use bytes::Bytes;
 
+use crate::api::feed::{Event, FeedItem, Removal, RemovalKind};
 use crate::api::find::FindQuery;
 use crate::api::info::BlockInfo;
-use crate::api::position::{Event, LogBound, LogPosition};
+use crate::api::position::{LogBound, LogPosition};
 use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::{RequestId, RequestName};
@@ -113,10 +114,41 @@ fn record_with_document(record: v1::Record, document: Document) -> Record {
 
 /// Reads an event.
 pub fn decode_event(event: v1::Event) -> Result<Event> {
+    let record = decode_record(required_field(event.record, "record")?)?;
     Ok(Event {
-        record: decode_record(required_field(event.record, "record")?)?,
+        item: FeedItem::Record(record),
         cursor: event.cursor,
+        ends_commit: event.ends_commit,
     })
+}
+
+/// Converts a removal with the other fields of its event.
+pub fn encode_removal(removal: Removal, cursor: String, ends_commit: bool) -> v1::Removal {
+    let ranges = removal.positions.into_iter().map(|(first, last)| v1::SeqRange { first, last });
+    v1::Removal {
+        kind: removal.kind.as_str().to_owned(),
+        collection: removal.collection,
+        time_us: removal.timestamp.micros(),
+        actor: removal.actor,
+        positions: ranges.collect(),
+        gone_keys: removal.gone_keys,
+        cursor,
+        ends_commit,
+    }
+}
+
+/// Reads the event of a removal.
+pub fn decode_removal(message: v1::Removal) -> Result<Event> {
+    let removal = Removal {
+        kind: required_field(RemovalKind::parse(&message.kind), "kind")?,
+        collection: message.collection,
+        timestamp: Timestamp::from_micros(message.time_us),
+        actor: message.actor,
+        positions: message.positions.iter().map(|range| (range.first, range.last)).collect(),
+        gone_keys: message.gone_keys,
+    };
+    let v1::Removal { cursor, ends_commit, .. } = message;
+    Ok(Event { item: FeedItem::Removal(removal), cursor, ends_commit })
 }
 
 /// Converts an item to insert.

@@ -371,8 +371,9 @@ impl Database {
             *handle_count == 0
         };
         if !is_last {
-            // The feeds of this handle end.
+            // The feeds and the waits of this handle end.
             self.shard.env.state_published_signal.notify();
+            self.shard.env.feed_signals.wake_all();
             return match self.shard.env.durability {
                 Durability::Sync => Ok(()),
                 Durability::Interval(_) | Durability::None => {
@@ -398,6 +399,7 @@ impl Database {
         };
         self.workers.lock().stop();
         self.shard.env.state_published_signal.notify();
+        self.shard.env.feed_signals.wake_all();
         if !self.shard.env.read_only && !self.shard.is_replica() {
             // Closing may have failed early.
             self.shard.stop_writes();

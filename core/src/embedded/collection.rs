@@ -255,19 +255,19 @@ impl CollectionRef<'_> {
     }
 
     /// Returns records in sequence order.
-    pub fn changes(&self, span: LogSpan) -> Result<Records> {
-        self.changes_with_view(span).map(|(_, records)| records)
+    pub fn revisions(&self, span: LogSpan) -> Result<Records> {
+        Ok(Box::new(self.changes_with_view(span)?.1))
     }
 
-    /// Like [`CollectionRef::changes`], but also returns the state at the end of the range.
-    pub fn changes_with_view(&self, span: LogSpan) -> Result<(CollectionView, Records)> {
+    /// Like [`CollectionRef::revisions`], but also returns the state at the end of the range.
+    pub fn changes_with_view(&self, span: LogSpan) -> Result<(CollectionView, ChangeIter)> {
         let horizon = AppliedHorizon::capture(&self.database.shard, span.until);
         let view = self.resolved_view_until(ReadScope::Collection, span.until)?;
         let from_seq = validated_first_seq_after(self.database, &view, span.after, 0)?;
         let end_seq = seq_after(self.database, &view, span.until, u64::MAX)?;
         horizon.map_or(Ok(()), |horizon| horizon.check(&view, span.until, end_seq))?;
         let changes = ChangeIter { end_seq, ..ChangeIter::new(&view, from_seq) };
-        Ok((view.truncated_to(end_seq), Box::new(changes)))
+        Ok((view.truncated_to(end_seq), changes))
     }
 
     /// Seals pending records, and returns the newest block.
@@ -324,12 +324,14 @@ impl ChangeIter {
         let view = view.clone();
         ChangeIter { name, view, leaves, end_seq: u64::MAX, has_failed: false }
     }
-}
 
-impl Iterator for ChangeIter {
-    type Item = Result<Record>;
+    /// The view that it reads.
+    pub fn view(&self) -> &CollectionView {
+        &self.view
+    }
 
-    fn next(&mut self) -> Option<Self::Item> {
+    /// Returns the next leaf of any kind, except for erased and expired records.
+    pub fn next_leaf(&mut self) -> Option<Result<StoredLeaf>> {
         if self.has_failed {
             return None;
         }
@@ -340,13 +342,22 @@ impl Iterator for ChangeIter {
                 self.has_failed = true;
                 return Some(Err(error));
             }
-            let leaf = match self.leaves.next()?.and_then(|leaf| self.view.hide_if_expired(leaf)) {
+            match self.leaves.next()?.and_then(|leaf| self.view.hide_if_expired(leaf)) {
                 Ok(leaf) if leaf.seq >= self.end_seq => return None,
-                Ok(leaf) if leaf.is_erased() => continue,
-                Ok(leaf) => leaf,
-                Err(error) => return Some(Err(error)),
-            };
-            if let Some(record) = Record::from_leaf(&self.name, leaf).transpose() {
+                Ok(leaf) if leaf.is_erased() => {}
+                result => return Some(result),
+            }
+        }
+    }
+}
+
+impl Iterator for ChangeIter {
+    type Item = Result<Record>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            let record = self.next_leaf()?.and_then(|leaf| Record::from_leaf(&self.name, leaf));
+            if let Some(record) = record.transpose() {
                 return Some(record);
             }
         }

@@ -68,9 +68,9 @@ pub fn seq_after(
 pub fn resolve_cursor(
     database: &Arc<Database>,
     state: &ShardState,
-    cursor: &str,
+    cursor: LogBound,
 ) -> Result<FeedPosition> {
-    let position = match LogBound::parse(cursor)? {
+    let position = match cursor {
         LogBound::Place(LogPosition::Time(time)) => Ok(FeedPosition::at_time(time.micros())),
         LogBound::Event(position) => check_position(state, position).map(|()| position),
         LogBound::Record { seq, time } => find_position(state, seq, time)?.ok_or_else(|| {
@@ -78,7 +78,7 @@ pub fn resolve_cursor(
             foreign_position_error(detail, Some(time.micros()))
         }),
         LogBound::Open | LogBound::Place(LogPosition::Seq(_)) => Err(Error::invalid(format!(
-            "{cursor:?} identifies no collection, and the feed has many; use an event's cursor or a time"
+            "\"{cursor}\" identifies no collection, and the feed has many; use an event's cursor or a time"
         ))),
     };
     position.map_err(|error| defer_to_leader_error(database, error))
@@ -171,7 +171,7 @@ fn foreign_position_error(detail: impl Into<String>, time_us: Option<i64>) -> Er
         |time_us| Timestamp::from_micros(time_us).to_string(),
     );
     let detail = detail.into();
-    let advice = format!("continue after {time}, or start again after 1970-01-01T00:00:00Z");
+    let advice = format!("continue after {time}, or start again after \"start\"");
     Error::new(Code::PreconditionFailed, format!("{detail}; {advice}"))
 }
 

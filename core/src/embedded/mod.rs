@@ -36,11 +36,12 @@ use crate::api::engine::{
     ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, RecordVisitor, Records,
     TransactionSession,
 };
+use crate::api::feed::{Event, FeedQuery};
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
 use crate::api::operation::OperationExecution;
 use crate::api::operation_list::{OperationList, OperationResults};
-use crate::api::position::{Event, LogBound, LogSpan};
+use crate::api::position::{LogBound, LogSpan};
 use crate::api::range::KeyedDocument;
 use crate::api::record::{Record, RecordRef};
 use crate::api::request::RequestId;
@@ -50,7 +51,7 @@ use crate::api::transaction::{CommitInfo, Transaction};
 use crate::api::trust::Trust;
 use crate::backup::BackupReport;
 use crate::database::Database;
-use crate::document::{Document, Object};
+use crate::document::Document;
 use crate::error::Result;
 use crate::host::supervision;
 use crate::host::suspension::{run_blocking, run_suspendable};
@@ -102,9 +103,12 @@ impl EmbeddedEngine {
         needs_proofs: bool,
         begin: impl Fn(CollectionRef<'_>) -> Result<Records>,
     ) -> Result<Records> {
-        read_only::iterate_current(&self.database, needs_proofs, |record| record, &|database| {
-            begin(CollectionRef { database, ..self.collection(name) })
-        })
+        read_only::iterate_current(
+            &self.database,
+            needs_proofs,
+            |record| Some(record),
+            &|database| begin(CollectionRef { database, ..self.collection(name) }),
+        )
     }
 }
 
@@ -205,17 +209,14 @@ impl Engine for EmbeddedEngine {
         }
     }
 
-    fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
-        read_only::iterate_current(
-            &self.database,
-            false,
-            |event: &Event| &event.record,
-            &|database| change_feed::changes_by_prefix(database, prefix, cursor),
-        )
+    fn changes(&self, query: &FeedQuery) -> Result<Events> {
+        read_only::iterate_current(&self.database, false, Event::record, &|database| {
+            change_feed::changes(database, query)
+        })
     }
 
-    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>> {
-        change_feed::watch_prefix(&self.database, prefix, cursor)
+    fn watch(&self, query: &FeedQuery) -> Result<Box<dyn ChangeFeed>> {
+        Ok(Box::new(change_feed::LiveFeed::begin(&self.database, query)?))
     }
 
     fn backup(&self, dir: &Path) -> Result<BackupReport> {
@@ -320,17 +321,8 @@ impl Engine for EmbeddedEngine {
         self.read(name, |target| query::count(target, query))
     }
 
-    fn changes(&self, name: &str, span: LogSpan) -> Result<Records> {
-        self.iterate(name, false, |target| target.changes(span))
-    }
-
-    fn watch(
-        &self,
-        name: &str,
-        after: LogBound,
-        filter: Option<&Object>,
-    ) -> Result<Box<dyn ChangeFeed>> {
-        change_feed::watch(self.collection(name), after, filter)
+    fn revisions(&self, name: &str, span: LogSpan) -> Result<Records> {
+        self.iterate(name, false, |target| target.revisions(span))
     }
 
     fn get_verified(&self, name: &str, key: &str, trust: &Trust) -> Result<Record> {

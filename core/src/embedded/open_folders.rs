@@ -190,7 +190,7 @@ mod tests {
         let mut feed = first.watch("", None).unwrap();
         second.collection("default").insert(("a", doc! {})).unwrap();
         assert_eq!(first.collection("default").count().unwrap(), 1);
-        assert_eq!(feed.next().unwrap().unwrap().record.key, "a");
+        assert_eq!(feed.next().unwrap().unwrap().into_record().unwrap().key, "a");
 
         let other_options = Options::new().durability(Durability::None);
         let error = other_options.open(&path).unwrap_err();

@@ -83,7 +83,10 @@ impl Snapshot {
     ) -> Result<(Records, Self)> {
         let (view, records) =
             CollectionRef { database, name, actor: &None }.changes_with_view(span)?;
-        Ok((records, Snapshot { database: database.clone(), name: name.to_owned(), view }))
+        Ok((
+            Box::new(records),
+            Snapshot { database: database.clone(), name: name.to_owned(), view },
+        ))
     }
 
     /// Runs `read`, which reads several keys, and counts it as one operation in the statistics.

@@ -17,7 +17,7 @@ type Items<T> = Box<dyn Iterator<Item = Result<T>> + Send>;
 pub(super) fn iterate_current<T: 'static>(
     handle: &Arc<Database>,
     needs_proofs: bool,
-    record_of: fn(&T) -> &Record,
+    record_of: fn(&T) -> Option<&Record>,
     begin: &dyn Fn(&Arc<Database>) -> Result<Items<T>>,
 ) -> Result<Items<T>> {
     if !handle.shard.env.read_only {
@@ -50,7 +50,10 @@ pub(super) fn iterate_current<T: 'static>(
         Ok(view.collection.is_erased(record.seq))
     };
     let remaining = items.filter_map(move |item| {
-        item.and_then(|item| Ok((!is_erased(record_of(&item))?).then_some(item))).transpose()
+        item.and_then(|item| {
+            Ok((!record_of(&item).map_or(Ok(false), &mut is_erased)?).then_some(item))
+        })
+        .transpose()
     });
     let mut has_failed = false;
     Ok(Box::new(

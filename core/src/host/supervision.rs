@@ -427,7 +427,7 @@ mod tests {
         };
         let count = || events.find(doc! { "n": { "$gte": 0 } })?.count().map(drop);
         let scan = || events.scan(..).iter()?.try_for_each(|record| record.map(drop));
-        let changes = || events.changes(None, None)?.try_for_each(|record| record.map(drop));
+        let changes = || events.revisions(None, None)?.try_for_each(|record| record.map(drop));
         let reads: [&dyn Fn() -> Result<()>; 5] = [&find, &sort, &count, &scan, &changes];
         for (index, read) in reads.into_iter().enumerate() {
             assert_eq!(supervised_error_code(read), Code::Unavailable, "read {index}");

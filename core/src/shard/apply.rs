@@ -124,7 +124,12 @@ impl Shard {
             "invariant 6: commit times never decrease"
         );
         commit_state.state = Arc::new(state);
-        self.state.store(commit_state.state.clone());
+        let state = &commit_state.state;
+        let name_of = |id| {
+            let view = state.collections.get(&id).filter(|_| id != state.system_collection_id);
+            view.map(|view| view.descriptor.name.as_str())
+        };
+        self.env.feed_signals.publish(|| self.state.store(state.clone()), name_of);
         self.env.state_published_signal.notify();
         self.env.on_state_published();
     }
@@ -160,6 +165,7 @@ impl Shard {
         let WriteBatch { time_us, txn, parts, payload } = batch;
         for part in parts {
             let is_system = part.collection == state.system_collection_id;
+            self.env.feed_signals.note_growth(part.collection);
             let applied = self.apply_part(state, time_us, txn, part, &payload)?;
             if seeded_bug!("publish_halves") {
                 self.state.store(Arc::new(state.clone()));

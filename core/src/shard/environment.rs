@@ -7,6 +7,7 @@
 
 pub mod column_context;
 pub mod feature_level;
+pub mod feed_signals;
 pub mod foreground_load;
 pub mod free_space;
 pub mod paced_queue;
@@ -209,6 +210,8 @@ pub struct ShardEnv {
     pub work_signal: Arc<EventCount>,
     /// Notified when a new state is published.
     pub state_published_signal: EventCount,
+    /// Wakes the feeds that a published state concerns.
+    pub feed_signals: Arc<feed_signals::FeedSignals>,
 }
 
 impl ShardEnv {
@@ -300,6 +303,7 @@ impl ShardEnv {
             progress_signal: EventCount::default(),
             work_signal,
             state_published_signal: EventCount::default(),
+            feed_signals: Arc::default(),
         };
         // Give the unused memory of the memtables to the cache, and let new damage wake the
         // workers.

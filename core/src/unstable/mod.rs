@@ -21,8 +21,8 @@ pub use crate::access::protections::store_required_protections;
 pub use crate::api::bounded_list::BoundedList;
 pub use crate::collection::CollectionId;
 pub use crate::database::Database;
+pub use crate::database::hosted::DatabaseStatus;
 pub use crate::database::hosted::snapshot::CollectionSnapshot;
-pub use crate::database::hosted::{CommitSignal, DatabaseStatus};
 pub use crate::database::in_memory::{IN_MEMORY_PATH, is_in_memory};
 pub use crate::database::proofs::keyring::manager::CLUSTER_ROTATION_REFUSAL;
 pub use crate::database::recovery_report::{
@@ -50,8 +50,8 @@ pub mod backups {
     pub use crate::archive::ownership_rules::OwnershipStatus;
     pub use crate::archive::{
         ARCHIVE_SETTINGS_FILE, ArchiveStore, MarkerFolder, ObjectStore, ObjectStoreFactory,
-        OwnerMarker, WritableMarkerFolder, check_store_capabilities, contention_error,
-        is_archive_object,
+        OwnerMarker, SuccessorLink, WritableMarkerFolder, check_store_capabilities,
+        contention_error, is_archive_object,
     };
     pub use crate::backup::direct::objects::sha256_hex;
     pub use crate::backup::direct::tail::TAIL_FOLDER;
@@ -61,7 +61,7 @@ pub mod backups {
     };
     pub use crate::backup::lineage::behind_original_error;
     pub use crate::backup::mirror::{BackupMirror, DeferredRemovals, MirroredLogReader};
-    pub use crate::backup::ownership::{MARKER_FOLDER, SUCCESSOR_LINK_FILE, SuccessorLink};
+    pub use crate::backup::ownership::{MARKER_FOLDER, SUCCESSOR_LINK_FILE};
     pub use crate::backup::partial::format_group_names;
     pub use crate::backup::schedule::{BackupSchedule, BackupStarter, RunningBackups};
     pub use crate::backup::scrub::{ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber};

@@ -134,6 +134,7 @@ impl Verification<'_> {
             "encryption.copy",
             "keys",
             "admin.token",
+            "backup_claims",
             "backups",
             crate::archive::OWNERSHIP_CLAIMS_FILE,
             crate::archive::ARCHIVE_SETTINGS_FILE,

@@ -94,7 +94,7 @@ fn a_stream_refuses_an_option_that_it_cannot_apply() -> Result<()> {
         let (_db, numbers) = numbers_fixture(3).await?;
         let mut started_stream = numbers.scan(.., None);
         started_stream.next().await.unwrap()?;
-        for stream in [started_stream, numbers.changes(None, None)] {
+        for stream in [started_stream, numbers.revisions(None, None)] {
             let mut reversed = stream.reverse(true);
             assert_eq!(reversed.next().await.unwrap().unwrap_err().code(), Code::InvalidArgument);
             assert!(reversed.next().await.is_none());
@@ -122,7 +122,7 @@ fn more_streams_can_wait_than_there_are_threads() -> Result<()> {
 
         numbers.insert(("new", doc! {})).await?;
         for watch in &mut watches {
-            assert_eq!(next_item(watch).await.unwrap()?.record.key, "new");
+            assert_eq!(next_item(watch).await.unwrap()?.into_record().unwrap().key, "new");
         }
         let rest = scans.pop().unwrap().all().await?;
         assert_eq!(rest.len(), 299, "a scan keeps its snapshot");

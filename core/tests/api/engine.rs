@@ -296,7 +296,7 @@ fn many_writers_each_see_their_own_writes() {
         }
     });
     assert_eq!(events.count().unwrap(), 1600);
-    let seqs: Vec<u64> = events.changes(None, None).unwrap().map(|r| r.unwrap().seq).collect();
+    let seqs: Vec<u64> = events.revisions(None, None).unwrap().map(|r| r.unwrap().seq).collect();
     assert!(seqs.is_sorted() && seqs.len() == 1600);
     assert_verifies_clean(&db);
 }
@@ -426,7 +426,7 @@ fn made_keys_follow_the_order_of_insertion_over_threads_and_openings() {
         }
         let batch = (0..2500).map(|number| doc! { "opening": opening, "n": 50 + number });
         log.insert_many(batch).unwrap();
-        let last = log.changes(None, None).unwrap().last().unwrap().unwrap();
+        let last = log.revisions(None, None).unwrap().last().unwrap().unwrap();
         written_keys.push(last.key);
         db.close().unwrap();
     }

@@ -24,7 +24,7 @@ fn a_database_in_memory_can_do_what_one_on_a_disk_can() {
     let events = db.create_collection("events", CollectionOptions::new().revisions(true)).unwrap();
     let mut watch = events.watch(None).unwrap();
     events.insert_many((0..5000).map(|n| (format!("e-{n:04}"), doc! { "n": n }))).unwrap();
-    assert_eq!(watch.next().unwrap().unwrap().record.key, "e-0000");
+    assert_eq!(watch.next().unwrap().unwrap().into_record().unwrap().key, "e-0000");
     events.create_index("by_n", &["n"], Default::default()).unwrap();
     let query = events.find(doc! { "n": { "$gte": 4998 } }).unwrap();
     assert_eq!(query.explain().unwrap().index.as_deref(), Some("by_n"));

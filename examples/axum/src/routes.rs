@@ -8,7 +8,7 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{BoxError, Json, Router};
-use blockdb::{LogBound, Record, aio, doc};
+use blockdb::{FeedItem, LogBound, Record, aio, doc};
 use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 
@@ -112,13 +112,16 @@ async fn feed(
 ) -> Result<Response, LedgerError> {
     // A browser that connects again sends the id of its last event.
     let last_id = headers.get("last-event-id").map(|id| String::from_utf8_lossy(id.as_bytes()));
-    let after = LogBound::parse_optional(last_id.as_deref().or(query.after.as_deref()))?;
+    let after = LogBound::parse_watch_start(last_id.as_deref().or(query.after.as_deref()))?;
 
     let watch = db.collection("transfers").watch(after).await?;
     let events = watch.map(|event| -> Result<Event, BoxError> {
         let event = event?;
-        let transfer = Booked::from_record(event.record)?;
-        Ok(Event::default().id(event.cursor).json_data(transfer)?)
+        let message = Event::default().id(event.cursor);
+        Ok(match event.item {
+            FeedItem::Record(record) => message.json_data(Booked::from_record(record)?)?,
+            FeedItem::Removal(removal) => message.event("removal").json_data(removal)?,
+        })
     });
     Ok(Sse::new(events).keep_alive(KeepAlive::default()).into_response())
 }

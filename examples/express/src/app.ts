@@ -52,13 +52,14 @@ export function createApp(ledger: Ledger): Express {
   })
 
   app.get('/feed', async (request, response) => {
-    const after = request.get('Last-Event-ID') ?? FeedQuery.parse(request.query).after
+    const after = request.get('Last-Event-ID') ?? FeedQuery.parse(request.query).after ?? 'now'
     const closing = new AbortController()
     response.on('close', () => closing.abort())
     const feed = transfers.watch({ after, signal: closing.signal })
     async function* events() {
-      for await (const { record, cursor } of feed) {
-        yield `id: ${cursor}\ndata: ${JSON.stringify({ key: record.key, ...record.document })}\n\n`
+      for await (const { record, removal, cursor } of feed) {
+        const data = record ? { key: record.key, ...record.document } : { keys: removal.goneKeys }
+        yield `${removal ? 'event: removal\n' : ''}id: ${cursor}\ndata: ${JSON.stringify(data)}\n\n`
       }
     }
     await feed.started

@@ -112,7 +112,8 @@ const info = told => renamed(told, snake)
 const records = async found => new Many((await found.all()).slice(0, 1000).map(record))
 
 /** The result of `changes`. A variable gets `last`, the last event with its cursor. */
-function changed(events) {
+function changed(items) {
+  const events = items.filter(item => item.record)
   const many = new Many(events.slice(0, 1000).map(({ record: found }) => record(found)))
   many.last = events.length === 0 ? null : event(events.at(-1))
   return many
@@ -289,7 +290,9 @@ export class Play {
         return records(on.scan(options))
       case 'changes': {
         const found = await on.changes(options).all()
-        return changed(found.map(each => ({ record: each, cursor: each.cursor })))
+        return changed(
+          found.map(each => ({ record: 'kind' in each ? null : each, cursor: each.cursor })),
+        )
       }
       case 'scan_verified':
         return records(on.scanVerified(options))

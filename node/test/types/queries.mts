@@ -45,7 +45,7 @@ export async function manual(): Promise<void> {
 
   let saved: string | null = null
   for (const record of await payments.changes({ after: saved }).all()) saved = record.cursor
-  db.watch({ after: saved })
+  db.watch({ after: saved ?? 'start' })
   const record: Record<Payment> = await payments.put('b', (await payments.get('a'))!)
   await payments.insertMany(payments.scan())
   const id: string = await db.transaction(async tx => {
@@ -115,7 +115,7 @@ export function computed(fields: string[], range: { [operator: string]: number }
 export async function cursors(): Promise<string[]> {
   const { value } = await payments.watch().next()
   const events = await db.changes().all()
-  return [value!.record.cursor, events[0].record.cursor]
+  return [value!.record!.cursor, events[0].record!.cursor]
 }
 
 export function generic<D extends object>(

@@ -39,7 +39,9 @@ export async function promises(): Promise<void> {
   const micros: number | undefined = found?.timestamp.micros
   for await (const record of events.scan({ prefix: 'e-' })) record.document.user.toUpperCase()
   const first: Record<Event> | null = await events.find({ user: 'u1' }, { sort: ['-$seq'] }).first()
-  const all: Record<Event>[] = await events.changes({ after: 5, until: new Date() }).all()
+  const all: Record<Event>[] = []
+  for await (const commit of events.changes({ after: 5, until: new Date() }).commits())
+    all.push(...commit.records)
   const result: BulkResult = await events.insertMany([['k', { user: 'u', amountCents: 1 }]], {
     onError: 'skip',
   })
@@ -47,8 +49,9 @@ export async function promises(): Promise<void> {
     await tx.collection<Event>('events').insert({ user: 'u2', amountCents: 5 })
     return 7
   })
-  for await (const { record, cursor } of events.watch({ signal: AbortSignal.timeout(5) }))
-    cursor + record.key
+  for await (const { record, removal } of events.watch({ signal: AbortSignal.timeout(5) }))
+    record ? record.document.user : removal.goneKeys
+  for await (const { records } of events.watch().commits()) records[0].document.user.toUpperCase()
   const block: BlockInfo | null = await events.seal()
   const anything = await db.collection('others').get('x')
   anything?.document.whatever

@@ -639,10 +639,11 @@ pub struct FeedRequest {
     /// Start after this position. With `prefix`, a sequence number alone is not enough.
     #[prost(message, optional, tag = "3")]
     pub after: ::core::option::Option<Place>,
-    /// The same as text, instead of `after`: the cursor of an event, or a time such as `2026-01-31T12:00:00Z`.
+    /// The same as text, instead of `after`: the cursor of an event, a time such as `2026-01-31T12:00:00Z`, `start`, or
+    /// with `follow` also `now`. An empty text is refused.
     #[prost(string, optional, tag = "4")]
     pub cursor: ::core::option::Option<::prost::alloc::string::String>,
-    /// Return only matching records. Only with `collection`.
+    /// Return only matching records. Removals always pass.
     #[prost(message, optional, tag = "5")]
     pub filter: ::core::option::Option<Document>,
     /// Continue with new commits, without an end. By default, the feed ends at the present. Without `after` or `cursor`, a
@@ -652,6 +653,9 @@ pub struct FeedRequest {
     /// Add a receipt to each event. An event that is not in a signed block yet is sent once it is.
     #[prost(bool, tag = "7")]
     pub receipts: bool,
+    /// The last position of a feed without `follow`.
+    #[prost(message, optional, tag = "8")]
+    pub until: ::core::option::Option<Place>,
     #[prost(oneof = "feed_request::Scope", tags = "1, 2")]
     pub scope: ::core::option::Option<feed_request::Scope>,
 }
@@ -659,7 +663,7 @@ pub struct FeedRequest {
 pub mod feed_request {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Scope {
-        /// One collection. This needs `follow`. For past changes only, use `Changes`.
+        /// One collection.
         #[prost(string, tag = "1")]
         Collection(::prost::alloc::string::String),
         /// All collections whose names begin with this prefix.
@@ -677,10 +681,45 @@ pub struct Event {
     /// The receipt in CBOR, if the request has `receipts` set.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub receipt: ::core::option::Option<::prost::bytes::Bytes>,
+    /// Whether this is the last event of its transaction or batch.
+    #[prost(bool, tag = "4")]
+    pub ends_commit: bool,
 }
-/// Up to 256 events. In a feed with `follow`, the first message has no events. It confirms that no later change will be
-/// missed. An idle feed sends a message without events every 15 seconds, to show that the server is alive and that all
-/// earlier changes were sent.
+/// Records that have left the database. A copy must delete them too.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Removal {
+    /// `erasure`, `expiry`, `drop` or `purge`. After the last two, the whole collection is gone.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub collection: ::prost::alloc::string::String,
+    /// Commit time in microseconds since 1970-01-01T00:00:00Z.
+    #[prost(int64, tag = "3")]
+    pub time_us: i64,
+    #[prost(string, optional, tag = "4")]
+    pub actor: ::core::option::Option<::prost::alloc::string::String>,
+    /// The ranges of their `seq`.
+    #[prost(message, repeated, tag = "5")]
+    pub positions: ::prost::alloc::vec::Vec<SeqRange>,
+    /// The keys whose newest revision is among them. Personal keys are missing, because `positions` has all their revisions.
+    #[prost(string, repeated, tag = "6")]
+    pub gone_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// As in `Event`.
+    #[prost(string, tag = "7")]
+    pub cursor: ::prost::alloc::string::String,
+    #[prost(bool, tag = "8")]
+    pub ends_commit: bool,
+}
+/// Both ends are included.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SeqRange {
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    #[prost(uint64, tag = "2")]
+    pub last: u64,
+}
+/// Up to 256 events, or one removal. In a feed with `follow`, the first message has neither. It confirms that no later change
+/// will be missed. A feed sends a message at least every 15 seconds, to show that the server is alive.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Events {
     #[prost(message, repeated, tag = "1")]
@@ -690,6 +729,15 @@ pub struct Events {
     /// this time.
     #[prost(int64, optional, tag = "2")]
     pub begins_us: ::core::option::Option<i64>,
+    #[prost(message, optional, tag = "3")]
+    pub removal: ::core::option::Option<Removal>,
+    /// The position after the records that the filter has left out. Only in a message without events and without a removal.
+    #[prost(string, optional, tag = "4")]
+    pub cursor: ::core::option::Option<::prost::alloc::string::String>,
+    /// Always true, except from a server of version 0.3. That sends no removals and no `ends_commit`, and ignores `until` and the
+    /// filter of a prefix.
+    #[prost(bool, tag = "5")]
+    pub has_removals: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransactRequest {
@@ -1676,7 +1724,7 @@ pub mod block_db_client {
             self.inner.unary(req, path, codec).await
         }
         /// Streams all revisions of one collection in sequence order, and ends at the present. To continue after a record, name
-        /// it in `Place.record`.
+        /// it in `Place.record`. It does not report erasures, so a copy needs `Feed`.
         pub async fn changes(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangesRequest>,
@@ -2467,7 +2515,7 @@ pub mod block_db_server {
             + std::marker::Send
             + 'static;
         /// Streams all revisions of one collection in sequence order, and ends at the present. To continue after a record, name
-        /// it in `Place.record`.
+        /// it in `Place.record`. It does not report erasures, so a copy needs `Feed`.
         async fn changes(
             &self,
             request: tonic::Request<super::ChangesRequest>,

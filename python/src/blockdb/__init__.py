@@ -18,7 +18,7 @@ import sys as _sys
 from collections.abc import Mapping as _Mapping
 
 from blockdb import _native, _reloading
-from blockdb._native import Record
+from blockdb._native import Record, Removal
 from blockdb._warnings import DeclarationWarning, FeedWarning
 from blockdb.collection import Collection
 from blockdb.database import BackupWarning, Database
@@ -58,6 +58,7 @@ from blockdb.errors import (
     Violation,
 )
 from blockdb.excel import read_excel
+from blockdb.feeds import Changes, Commit, Watch
 from blockdb.filters import Filter
 from blockdb.indexes import Index
 from blockdb.left_out import QueryWarning
@@ -66,7 +67,7 @@ from blockdb.operations import Operation
 from blockdb.parquet import read_parquet
 from blockdb.periods import check_period
 from blockdb.receipts import ProofWarning, check, check_answer, unpack
-from blockdb.records import Find, Records, Watch
+from blockdb.records import Find, Records
 from blockdb.settings import Settings
 from blockdb.transaction import Transaction, TransactionCollection
 from blockdb.transfer import ExportOptions, ImportOptions
@@ -110,6 +111,9 @@ __all__ = [
     "ReadOnly",
     "Record",
     "Records",
+    "Removal",
+    "Changes",
+    "Commit",
     "RecoveryWarning",
     "Retained",
     "SchemaViolation",

@@ -246,6 +246,9 @@ class Record[D = dict[str, Any]](Mapping[str, Any]):
     def cursor(self) -> str | None:
         """The `after` of a feed that continues with the next record; `None` before the commit."""
     @property
+    def ends_commit(self) -> bool:
+        """Whether a feed has returned it as the last item of its commit."""
+    @property
     def stored(self) -> dict[str, Any]:
         """All stored fields, also those that the model lacks or hides."""
     def to_json(self) -> str:
@@ -280,8 +283,39 @@ class ResultSet:
         """Returns a capsule with an Arrow stream that reads on demand. Never awaited."""
 
 @final
+class Removal:
+    """An item of a feed: records that have left the database. A copy must delete them too."""
+
+    @property
+    def kind(self) -> Literal["erasure", "expiry", "drop", "purge"]: ...
+    @property
+    def collection(self) -> str: ...
+    @property
+    def timestamp(self) -> datetime:
+        """Commit time of the removal."""
+    @property
+    def actor(self) -> str | None:
+        """The authenticated principal who requested it."""
+    @property
+    def positions(self) -> list[tuple[int, int]]:
+        """The ranges of the records' `seq`, each with its first and its last one."""
+    @property
+    def gone_keys(self) -> list[str]:
+        """The keys whose newest revision is among them, unless the keys are personal."""
+    @property
+    def is_whole_collection(self) -> bool:
+        """Whether all records of the collection are gone. Both lists are then empty."""
+    @property
+    def cursor(self) -> str:
+        """The `after` of a feed that continues with the next item."""
+    @property
+    def ends_commit(self) -> bool:
+        """Whether it is the last item of its commit."""
+    def __eq__(self, value: object, /) -> bool: ...
+
+@final
 class Pages:
-    def next(self) -> list[Record[Any]]: ...
+    def next(self) -> list[Any]: ...
 
 @final
 class Feed:
@@ -289,7 +323,9 @@ class Feed:
     def closed(self) -> bool: ...
     @property
     def start_cursor(self) -> str | None: ...
-    def next(self, timeout_ms: int | None) -> tuple[list[Record[Any]], tuple[str, str] | None]: ...
+    def next(
+        self, timeout_ms: int | None
+    ) -> tuple[list[Record[Any] | Removal], tuple[str, str] | None, str | None]: ...
     def close(self) -> None: ...
 
 @final
@@ -319,8 +355,17 @@ class Database:
         timeout_ms: int | None,
         request_id: Key | None,
     ) -> tuple[str, str | None, list[tuple[str, str, int, int] | Record[Any] | None]]: ...
-    def changes(self, prefix: str, after: str | None) -> ResultSet: ...
-    def watch(self, prefix: str, after: str | None, timeout_ms: int | None) -> Feed: ...
+    def changes(
+        self,
+        prefix: str,
+        after: datetime | str | None,
+        until: datetime | str | None,
+        limit: int | None,
+        filter: _Document | None,
+    ) -> ResultSet: ...
+    def watch(
+        self, prefix: str, after: datetime | str, filter: _Document | None, timeout_ms: int | None
+    ) -> Feed: ...
     def verify(
         self,
         collection: str | None,
@@ -425,9 +470,10 @@ class Collection:
         after: int | datetime | str | None,
         until: int | datetime | str | None,
         limit: int | None,
+        filter: _Document | None,
     ) -> ResultSet: ...
     def watch(
-        self, after: int | datetime | str | None, filter: _Document | None, timeout_ms: int | None
+        self, after: int | datetime | str, filter: _Document | None, timeout_ms: int | None
     ) -> Feed: ...
     def prove(
         self,

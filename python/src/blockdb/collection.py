@@ -14,6 +14,7 @@ from blockdb._native import Record, flag, mapping, operands, text, texts, unsign
 from blockdb._types import Key
 from blockdb._update import Update
 from blockdb.errors import AlreadyCommitted, DuplicateKey, Erased, NotFound
+from blockdb.feeds import Changes, Watch
 from blockdb.filters import Filter
 from blockdb.groups import Groups, described
 from blockdb.indexes import stored_fields
@@ -24,7 +25,7 @@ from blockdb.models.naming import stored_path, warn_of_aliases
 from blockdb.models.writing import refuse_part
 from blockdb.periods import _period, _reported
 from blockdb.receipts import ProofWarning, _verified
-from blockdb.records import Find, Records, Watch, moment, names, order
+from blockdb.records import Find, Records, moment, names, order
 from blockdb.results.changes import change_of
 from blockdb.settings import Settings, stored_settings
 from blockdb.transaction import Item, Transaction, transact
@@ -472,29 +473,31 @@ class Collection[D = dict[str, Any]]:
         after: int | datetime | str | None = None,
         until: int | datetime | str | None = None,
         limit: int | None = None,
-    ) -> Records[D]:
-        """Returns all revisions after `after` in log order, up to `until` or the present.
+        filter: Filter | None = None,
+    ) -> Changes[D]:
+        """Returns all revisions and removals after `after` in log order, up to `until` or now.
 
         >>> [record.seq for record in events.changes(after=1)]
         [2]
 
-        To continue later, pass the `cursor` of the last record. A sequence number does not identify
+        To continue later, pass the `cursor` of the last item. A sequence number does not identify
         its log: after a restore, another record may have the same number. A cursor of another log
-        raises `PreconditionFailed`.
+        raises `PreconditionFailed`. Removals pass any `filter`.
         """
-        return Records(self._native.changes(after, until, limit), f"changes of {self.name}")
+        warn_of_aliases(self._kind, filter)
+        return Changes(self._native.changes(after, until, limit, filter), f"changes of {self.name}")
 
     def watch(
         self,
-        after: int | datetime | str | None = None,
+        after: int | datetime | str = "now",
         filter: Filter | None = None,
         *,
         timeout_ms: int | None = None,
     ) -> Watch[D]:
-        """Returns records as they are committed, from now on or after `after`, without end.
+        """Like `changes`, but without end. `after` is `"now"`, `"start"` or a saved `cursor`.
 
-        To continue later, pass the `cursor` of the last record. `timeout_ms` limits the start, and
-        the wait for each record. Without it, the watch outlasts any outage of a server.
+        `timeout_ms` limits the start, and the wait for each item. Without it, the watch outlasts
+        any outage of a server.
         """
         warn_of_aliases(self._kind, filter)
         return then(self._native.watch(after, filter, timeout_ms), lambda it: Watch(it, timeout_ms))

@@ -4,6 +4,7 @@ import json
 import os
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Unpack, overload
 
 from blockdb import _folders, _native, results
@@ -13,11 +14,13 @@ from blockdb._native import Record, flag, mapping, text, texts
 from blockdb._types import Key
 from blockdb._warnings import DeclarationWarning, warn
 from blockdb.collection import Collection
+from blockdb.feeds import Changes, Watch
+from blockdb.filters import Filter
 from blockdb.indexes import Indexes, declarations
 from blockdb.models.naming import stored_paths
 from blockdb.operations import Operation
 from blockdb.receipts import _verified
-from blockdb.records import Records, Watch, names
+from blockdb.records import names
 from blockdb.settings import Settings, stored_settings
 from blockdb.transaction import Transaction, transact
 from blockdb.transfer import Transfers
@@ -338,25 +341,33 @@ class Database(Transfers):
         """
         return then(self._native.run(operations, read_only, timeout_ms, request_id), _ran)
 
-    def changes(self, prefix: str = "", after: str | None = None) -> Records:
-        """Returns all changes of the collections with this name prefix, up to the present.
-
-        Each record has a `cursor`. A call with this cursor as `after` continues after the record.
+    def changes(
+        self,
+        prefix: str = "",
+        after: datetime | str | None = None,
+        until: datetime | str | None = None,
+        limit: int | None = None,
+        filter: Filter | None = None,
+    ) -> Changes:
+        """Like `Collection.changes`, for all collections with this name prefix.
 
         >>> first, second = db.changes()
         >>> [record.key for record in db.changes(after=first.cursor)]
         ['e-2']
         """
-        return Records(self._native.changes(prefix, after), f"changes of {prefix}*")
+        items = self._native.changes(prefix, after, until, limit, filter)
+        return Changes(items, f"changes of {prefix}*")
 
     def watch(
-        self, prefix: str = "", after: str | None = None, *, timeout_ms: int | None = None
+        self,
+        prefix: str = "",
+        after: datetime | str = "now",
+        filter: Filter | None = None,
+        *,
+        timeout_ms: int | None = None,
     ) -> Watch:
-        """Like `changes`, but without end: returns changes from now on, or after `after`.
-
-        `timeout_ms` limits the start, and the wait for each record.
-        """
-        feed = self._native.watch(prefix, after, timeout_ms)
+        """Like `Collection.watch`, for all collections with this name prefix."""
+        feed = self._native.watch(prefix, after, filter, timeout_ms)
         return then(feed, lambda it: Watch(it, timeout_ms))
 
     def verify(

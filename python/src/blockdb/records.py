@@ -10,7 +10,6 @@ from __future__ import annotations
 import copy
 import operator
 import os
-import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -19,11 +18,10 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Self, overload
 
 from blockdb import _html, _native, results, tables
-from blockdb._calls import remaining_ms, then
+from blockdb._calls import then
 from blockdb._native import Record
 from blockdb._unfinished import TransactionQuery
-from blockdb._warnings import FeedWarning, warn
-from blockdb.errors import Error, InvalidArgument, Timeout
+from blockdb.errors import Error, InvalidArgument
 from blockdb.filters import Filter
 from blockdb.models.naming import check_sort_key
 from blockdb.parquet import CHUNK_ROWS, ParquetFile
@@ -74,11 +72,11 @@ class _Loop:
     __slots__ = ("__weakref__", "records")
 
     def __init__(self) -> None:
-        self.records: list[Record[Any]] | None = None
+        self.records: list[Any] | None = None
         """The records that `len` has read for it."""
 
 
-class Records[D = dict[str, Any]]:
+class Records[D = dict[str, Any], T = Record[D]]:
     """The records of a scan, a query or a log.
 
     >>> for record in events.scan(prefix="e-"):
@@ -112,7 +110,7 @@ class Records[D = dict[str, Any]]:
             """Fails, because `dict()` would take records with two fields for pairs."""
             raise TypeError("records are not a mapping; call all() to get them as a list")
 
-    def _read(self) -> Iterator[Record[D]]:
+    def _read(self) -> Iterator[T]:
         pages = self._answer.pages(None)
         while page := self._warned(pages.next()):
             yield from page
@@ -120,12 +118,12 @@ class Records[D = dict[str, Any]]:
     def _count(self) -> int:
         return sum(1 for _ in self._read())
 
-    def __iter__(self) -> Iterator[Record[D]]:
+    def __iter__(self) -> Iterator[T]:
         loop = _Loop()
         self._loop = weakref.ref(loop)
         return self._run(loop)
 
-    def _run(self, loop: _Loop) -> Iterator[Record[D]]:
+    def _run(self, loop: _Loop) -> Iterator[T]:
         records = loop.records
         del loop
         yield from self._read() if records is None else records
@@ -144,12 +142,12 @@ class Records[D = dict[str, Any]]:
         """Whether there is a record."""
         return self.first() is not None
 
-    def first(self) -> Record[D] | None:
+    def first(self) -> T | None:
         """Returns the first record, or `None` if there is none."""
-        page: list[Record[D]] = self._warned(self._answer.pages(1).next())
+        page: list[T] = self._warned(self._answer.pages(1).next())
         return page[0] if page else None
 
-    def all(self) -> list[Record[D]]:
+    def all(self) -> list[T]:
         """Returns all records as a list."""
         return list(self._read())
 
@@ -196,7 +194,7 @@ class Records[D = dict[str, Any]]:
         There can be more records than fit into memory. `blockdb.read_parquet` reads the file.
         """
         with ParquetFile(path, schema) as file:
-            records = iter(self)
+            records = (it for it in self if isinstance(it, Record))
             while chunk := list(islice(records, CHUNK_ROWS)):
                 file.add(chunk)
             file.finish()
@@ -211,7 +209,7 @@ class Records[D = dict[str, Any]]:
         records: list[Record[D]] = []
         try:
             while page := pages.next():
-                records += page
+                records += [it for it in page if isinstance(it, Record)]
         except Error:
             # The notebook shows the text instead, for example after the database was closed.
             return None
@@ -408,82 +406,3 @@ class Find[D = dict[str, Any]](Query[D]):
             self._window.skip,
         )
         return results.read(results.Explain, told)
-
-
-def feed_timeout(timeout_ms: int, cursor: str | None) -> Timeout:
-    """Returns the error of a watch that has waited for its `timeout_ms`."""
-    error = Timeout(f"no record arrived within {timeout_ms} ms")
-    error.cursor = cursor
-    return error
-
-
-class Watch[D = dict[str, Any]]:
-    """Records as they are committed, without end. Each record has a `cursor`.
-
-    Closing the watch or the database also ends a waiting call in another thread. If the server is
-    away, the watch emits a `FeedWarning` and keeps reconnecting.
-
-    >>> with events.watch() as news:
-    ...     _ = events.insert({"user": "u3"}, key="e-3")
-    ...     news.next(timeout_ms=5000).key
-    'e-3'
-    """
-
-    def __init__(self, feed: _native.Feed, timeout_ms: int | None = None) -> None:
-        self._feed = feed
-        self._timeout_ms = timeout_ms
-        self._ready: Iterator[Record[D]] = iter(())
-        self.cursor = feed.start_cursor
-        """The `after` that continues with the next record. Errors of the watch have it too."""
-
-    @property
-    def closed(self) -> bool:
-        """Whether the watch or its database was closed, so that no more records will come."""
-        return self._feed.closed
-
-    def next(self, timeout_ms: int | None = None) -> Record[D] | None:
-        """Returns the next record, or `None` after the timeout or if the watch is closed.
-
-        Without `timeout_ms`, that of `watch` applies, which raises `Timeout`.
-        """
-        record = next(self._ready, None)
-        if record is None:
-            wait_ms = self._timeout_ms if timeout_ms is None else timeout_ms
-            self._ready = iter(self._next_page(wait_ms))
-            record = next(self._ready, None)
-        if record is not None:
-            self.cursor = record.cursor
-        elif timeout_ms is None and self._timeout_ms is not None and not self.closed:
-            raise feed_timeout(self._timeout_ms, self.cursor)
-        return record
-
-    def _next_page(self, timeout_ms: int | None) -> list[Record[D]]:
-        started_s = time.monotonic()
-        try:
-            page, warning = self._feed.next(timeout_ms)
-            while warning is not None:
-                warn(FeedWarning, *warning)
-                page, warning = self._feed.next(remaining_ms(timeout_ms, started_s))
-        except Error as error:
-            error.cursor = self.cursor
-            raise
-        return page
-
-    def close(self) -> None:
-        """Closes the watch. Further calls have no effect."""
-        self._feed.close()
-
-    def __iter__(self) -> Watch[D]:
-        return self
-
-    def __next__(self) -> Record[D]:
-        record = self.next()
-        if record is None:
-            raise StopIteration
-        return record
-
-    def __enter__(self) -> Watch[D]:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()

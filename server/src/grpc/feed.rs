@@ -1,31 +1,21 @@
-//! Streams changes while they are committed. An idle feed is a sleeping task. After a commit it reads the new events
-//! on a thread for blocking work, as fast as the client takes them.
-
-use std::time::Duration;
+//! The feed of commits in the messages of gRPC. `requests/feed.rs` runs the live ones.
 
 use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
-use blockdb::{Code, Error, Event, LogBound, Result, Watch};
+use blockdb::{Error, Event, FeedItem, FeedQuery, FeedScope, LogBound, LogPosition, Result};
 use blockdb_proto::v1;
-use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
 use tokio_stream::StreamExt;
 use tonic::{Response, Status};
 
 use crate::app::App;
-use crate::grpc::message_limits::MessageBatcher;
+use crate::grpc::message_limits::split_list;
 use crate::grpc::responses::{
     DocumentEncoding, MESSAGE_BYTES_TARGET, ResponseStream, run_streaming,
 };
-use crate::requests::stream::{ChunkSender, with_producer_error};
-use crate::tasks::spawn;
+use crate::requests::feed::{FeedChunk, FeedRequest, SentEvent, attach_receipt, follow};
 
 /// Events in one message. Large documents end a message earlier, at [`MESSAGE_BYTES_TARGET`].
 const EVENTS_PER_MESSAGE_MAX: usize = 256;
-/// Messages that are buffered for the client.
-const BUFFERED_MESSAGES: usize = 4;
-/// How often an idle feed sends an empty message, to show that it is alive.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Streams changes: those up to now, or without an end if `request` follows. A client that `accepts_stale` data may stay
 /// on a node that is cut off from its cluster.
@@ -33,169 +23,108 @@ pub async fn stream_feed(
     app: &App,
     encoding: DocumentEncoding,
     accepts_stale: bool,
-    mut request: v1::FeedRequest,
+    request: v1::FeedRequest,
 ) -> Result<Response<ResponseStream<v1::Events>>, Status> {
-    let encoder = EventEncoder { encoding, includes_receipts: request.receipts };
     let to_status = |error: Error| status_from_error(&error);
-    let after = wire::decode_log_bound(request.after.take()).map_err(to_status)?;
-    let mut start = match after {
-        LogBound::Open => LogBound::parse_optional(request.cursor.as_deref()).map_err(to_status)?,
-        after => after,
+    let (is_live, with_receipts) = (request.follow, request.receipts);
+    let query = decode_query(request).map_err(to_status)?;
+    if !is_live {
+        return stream_past_changes(app, encoding, query, with_receipts).await;
+    }
+    let begins_now = query.after == LogBound::Open;
+    let encode = move |chunk| match chunk {
+        FeedChunk::Events(events) => encode_events(encoding, events),
+        FeedChunk::Heartbeat(cursor) => Ok(vec![v1::Events { cursor, ..empty_message() }]),
     };
-    if !request.follow {
-        return stream_past_changes(app, encoder, request, start).await;
-    }
-    let permit = app.acquire_feed_permit().map_err(|error| status_from_error(&error))?;
-    let mut start_us = None;
-    if start == LogBound::Open {
-        let last_commit_time = match &request.scope {
-            Some(v1::feed_request::Scope::Prefix(prefix)) => {
-                app.last_commit_time_for_prefix(prefix).await.map_err(to_status)?
-            }
-            _ => app.last_commit_time(),
-        };
-        start = last_commit_time.into();
-        start_us = Some(last_commit_time.micros());
-    }
-    let commits = app.commit_notifier.subscribe().map_err(to_status)?;
-    let watch =
-        app.run_blocking(move |app| open_watch(app, request, start)).await.map_err(to_status)?;
-    let reader = EventReader::new(app, watch, encoder);
-    let (sender, receiver) = ChunkSender::channel(BUFFERED_MESSAGES);
-    let task = spawn(async move {
-        let _permit = permit;
-        sender
-            .until_closed(stream_live_changes(reader, commits, &sender, start_us, accepts_stale))
-            .await
-    });
-    let messages = with_producer_error(app, receiver, task);
-    Ok(Response::new(Box::pin(messages.map(move |message| message.map_err(to_status)))))
+    let request = FeedRequest { query, with_receipts, accepts_stale };
+    let (start, messages) = follow(app, request, encode).await.map_err(to_status)?;
+    let begins_us = match start {
+        LogBound::Place(LogPosition::Time(time)) if begins_now => Some(time.micros()),
+        _ => None,
+    };
+    // The first message confirms that no later change will be missed.
+    let first = tokio_stream::once(Ok(v1::Events { begins_us, ..empty_message() }));
+    Ok(Response::new(Box::pin(first.chain(messages.map(move |it| it.map_err(to_status))))))
 }
 
-/// Sends events until an error, for example because the client disconnects. The caller must report it to the client.
-async fn stream_live_changes(
-    mut reader: EventReader,
-    mut commits: watch::Receiver<u64>,
-    sender: &ChunkSender<v1::Events>,
-    begins_us: Option<i64>,
-    accepts_stale: bool,
-) -> Result<()> {
-    // The first message confirms that no later change will be missed. It has no events.
-    sender.send(v1::Events { begins_us, ..Default::default() }).await?;
-    let mut heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
-    loop {
-        commits.borrow_and_update();
-        let (returned_reader, events) = reader.read().await?;
-        reader = returned_reader;
-        if !events.is_empty() {
-            sender.send(v1::Events { events, begins_us: None }).await?;
-            heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
-            continue;
-        }
-        // Commits that this feed does not show send no message, so they cannot reveal that the client has gone.
-        if sender.is_closed() {
-            return Ok(());
-        }
-        match timeout_at(heartbeat_at, commits.changed()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) => return Err(Error::new(Code::Unavailable, "the server is stopping")),
-            Err(_) => {
-                reader.app.check_feed_freshness(accepts_stale)?;
-                sender.send(v1::Events::default()).await?;
-                heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
+fn decode_query(request: v1::FeedRequest) -> Result<FeedQuery> {
+    let cursor = request.cursor.as_deref();
+    let filter = request.filter.map(|it| wire::decode_document(Some(it))?.try_to_object());
+    Ok(FeedQuery {
+        scope: match wire::required_field(request.scope, "scope")? {
+            v1::feed_request::Scope::Collection(name) => FeedScope::Collection(name),
+            v1::feed_request::Scope::Prefix(prefix) => FeedScope::Prefix(prefix),
+        },
+        after: match wire::decode_log_bound(request.after)? {
+            LogBound::Open if request.follow => LogBound::parse_watch_start(cursor)?,
+            LogBound::Open => LogBound::parse_optional(cursor)?,
+            after => after,
+        },
+        until: wire::decode_log_bound(request.until)?,
+        filter: filter.transpose()?,
+    })
+}
+
+fn empty_message() -> v1::Events {
+    v1::Events { has_removals: true, ..Default::default() }
+}
+
+/// Each removal gets a message of its own, which a client of 0.3 takes for a heartbeat.
+fn encode_events(encoding: DocumentEncoding, events: Vec<SentEvent>) -> Result<Vec<v1::Events>> {
+    let mut messages = Vec::new();
+    let mut records = Vec::new();
+    let add_records = |messages: &mut Vec<v1::Events>, records: Vec<v1::Event>| {
+        let lists = split_list(records)?.into_iter().filter(|events| !events.is_empty());
+        messages.extend(lists.map(|events| v1::Events { events, ..empty_message() }));
+        Ok::<_, Error>(())
+    };
+    for (Event { item, cursor, ends_commit }, receipt) in events {
+        match item {
+            FeedItem::Record(record) => {
+                let record = Some(encoding.encode_record(record));
+                records.push(v1::Event {
+                    record,
+                    cursor,
+                    receipt: receipt.map(Into::into),
+                    ends_commit,
+                });
+            }
+            FeedItem::Removal(removal) => {
+                add_records(&mut messages, std::mem::take(&mut records))?;
+                let removal = Some(wire::encode_removal(removal, cursor, ends_commit));
+                messages.push(v1::Events { removal, ..empty_message() });
             }
         }
     }
-}
-
-fn open_watch(app: &App, request: v1::FeedRequest, after: LogBound) -> Result<Watch> {
-    match wire::required_field(request.scope, "scope")? {
-        v1::feed_request::Scope::Prefix(prefix) => app.db.watch(&prefix, Some(&after.to_string())),
-        v1::feed_request::Scope::Collection(name) => {
-            let collection = app.db.collection(&name);
-            match request.filter {
-                Some(filter) => {
-                    collection.watch_matching(after, wire::decode_document(Some(filter))?)
-                }
-                None => collection.watch(after),
-            }
-        }
-    }
-}
-
-/// The events of a feed that are available now. After the last one, further events can become available.
-type AvailableEvents = Box<dyn Iterator<Item = Result<v1::Event>> + Send>;
-
-/// Reads the events of a feed.
-struct EventReader {
-    app: App,
-    events: MessageBatcher<v1::Event, AvailableEvents>,
-}
-
-impl EventReader {
-    fn new(app: &App, mut watch: Watch, encoder: EventEncoder) -> Self {
-        let encoder_app = app.clone();
-        let events = std::iter::from_fn(move || watch.next_within(Duration::ZERO).transpose());
-        let encode_event = move |event| encoder.encode(&encoder_app, event).transpose();
-        let events: AvailableEvents = Box::new(events.filter_map(encode_event));
-        EventReader { app: app.clone(), events: MessageBatcher::new(events) }
-    }
-
-    /// Reads the events that are available now. Also returns the reader itself, for the next call.
-    async fn read(mut self) -> Result<(EventReader, Vec<v1::Event>)> {
-        let app = self.app.clone();
-        let read = move |_: &App| {
-            let events = self.events.next_batch(EVENTS_PER_MESSAGE_MAX, MESSAGE_BYTES_TARGET)?;
-            Ok((self, events))
-        };
-        app.run_feed_read(read).await
-    }
-}
-
-/// How events are encoded.
-#[derive(Clone, Copy)]
-struct EventEncoder {
-    encoding: DocumentEncoding,
-    includes_receipts: bool,
-}
-
-impl EventEncoder {
-    /// Encodes an event. `None` if its record was erased since, and has no receipt.
-    fn encode(self, app: &App, event: Result<Event>) -> Result<Option<v1::Event>> {
-        let event = event?;
-        let mut receipt = None;
-        if self.includes_receipts {
-            let Some(bytes) = app.receipt_for_revision(&event.record)? else { return Ok(None) };
-            receipt = Some(bytes.into());
-        }
-        let record = Some(self.encoding.encode_record(event.record));
-        Ok(Some(v1::Event { record, cursor: event.cursor, receipt }))
-    }
+    add_records(&mut messages, records).map(|()| messages)
 }
 
 async fn stream_past_changes(
     app: &App,
-    encoder: EventEncoder,
-    request: v1::FeedRequest,
-    after: LogBound,
+    encoding: DocumentEncoding,
+    query: FeedQuery,
+    with_receipts: bool,
 ) -> Result<Response<ResponseStream<v1::Events>>, Status> {
     run_streaming(app, move |app, sender| {
-        let v1::feed_request::Scope::Prefix(prefix) = wire::required_field(request.scope, "scope")?
-        else {
-            let detail = "`collection` needs `follow`; use Changes for its past changes";
-            return Err(Error::invalid(detail));
+        let send = |events| {
+            encode_events(encoding, events)?.into_iter().try_for_each(|it| sender.blocking_send(it))
         };
-        let cursor = (after != LogBound::Open).then(|| after.to_string());
-        let changes = app.db.changes(&prefix, cursor.as_deref())?;
-        let encode_event = |event| encoder.encode(app, event).transpose();
-        let mut events = MessageBatcher::new(changes.filter_map(encode_event));
-        loop {
-            let events = events.next_batch(EVENTS_PER_MESSAGE_MAX, MESSAGE_BYTES_TARGET)?;
-            if events.is_empty() {
-                return Ok(());
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        for event in app.db.changes_with(&query)? {
+            match event.and_then(|event| attach_receipt(app, event, with_receipts)) {
+                Ok(None) => continue,
+                Ok(Some(sent)) => {
+                    bytes += sent.0.item.size_bytes();
+                    events.push(sent);
+                }
+                Err(error) => return send(events).and(Err(error)),
             }
-            sender.blocking_send(v1::Events { events, begins_us: None })?;
+            if events.len() >= EVENTS_PER_MESSAGE_MAX || bytes >= MESSAGE_BYTES_TARGET {
+                send(std::mem::take(&mut events))?;
+                bytes = 0;
+            }
         }
+        send(events)
     })
     .await
 }
@@ -206,28 +135,6 @@ mod tests {
     use blockdb::{CollectionOptions, Db, EraseOptions, doc};
 
     use super::*;
-
-    /// The paused clock jumps ahead whenever all tasks wait.
-    #[tokio::test(start_paused = true)]
-    async fn a_client_that_reads_nothing_gets_an_error_after_the_buffered_events() {
-        let folder = tempfile::tempdir().unwrap();
-        let db = Db::open(folder.path()).unwrap();
-        let events = db.create_collection("events", Default::default()).unwrap();
-        events
-            .insert_many((0..(BUFFERED_MESSAGES + 1) * EVENTS_PER_MESSAGE_MAX).map(|_| doc! {}))
-            .unwrap();
-        let app = App::new(db, 2, 2);
-        let scope = Some(v1::feed_request::Scope::Prefix(String::new()));
-        let cursor = Some(blockdb::Timestamp::from_micros(0).to_string());
-        let request = v1::FeedRequest { scope, cursor, follow: true, ..Default::default() };
-        let messages =
-            stream_feed(&app, DocumentEncoding::Cbor, false, request).await.unwrap().into_inner();
-        tokio::time::sleep(Duration::from_secs(3600)).await;
-        let messages: Vec<_> = messages.collect().await;
-        assert_eq!(messages.len(), BUFFERED_MESSAGES + 1);
-        let status = messages.last().unwrap().as_ref().unwrap_err();
-        assert_eq!(status.code(), tonic::Code::ResourceExhausted);
-    }
 
     #[tokio::test]
     async fn large_documents_come_in_several_messages() {
@@ -290,8 +197,7 @@ mod tests {
         people.insert(("ada", doc! { "n": 1 })).unwrap();
         let event = db.changes("", None).unwrap().next().unwrap().unwrap();
         let app = App::new(db.clone(), 2, 2);
-        let encoder = EventEncoder { encoding: DocumentEncoding::Cbor, includes_receipts: true };
-        let is_sent = || encoder.encode(&app, Ok(event.clone())).unwrap().is_some();
+        let is_sent = || attach_receipt(&app, event.clone(), true).unwrap().is_some();
         assert!(is_sent());
         let request = EraseOptions { reason: "request 17".to_owned(), ..Default::default() };
         people.erase(&["ada"], &request).unwrap();

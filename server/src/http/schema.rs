@@ -294,7 +294,26 @@ fn record_components() -> Value {
             // Only in the pages and lines of a feed. A server-sent event has it as its id.
             "cursor?": text_schema(),
         })),
-        "Event": object_schema(json!({ "cursor": text_schema(), "record": schema_ref("Record") })),
+        "Removal": object_schema(json!({
+            "kind": { "type": "string", "description": "`erasure`, `expiry`, `drop` or `purge`. After the last two, the whole collection is gone." },
+            "collection": text_schema(),
+            "timestamp": text_schema(),
+            "actor?": text_schema(),
+            "positions": array_of(array_of(count_schema())),
+            "gone_keys": array_of(key_schema()),
+            "cursor?": text_schema(),
+        })),
+        "Event": object_schema(json!({
+            "cursor": text_schema(),
+            "record?": schema_ref("Record"),
+            "removal?": schema_ref("Removal"),
+            "ends_commit": bool_schema(),
+        })),
+        "ChangePage": object_schema(json!({
+            "removals": array_of(schema_ref("Removal")),
+            "records": array_of(schema_ref("Record")),
+            "next_cursor": nullable_text_schema(),
+        })),
         "NewRecord": strict_object_schema(json!({ "key?": or_null(key_schema()), "document": schema_ref("Document") })),
         "BulkResult": object_schema(json!({
             "inserted": count_schema(),

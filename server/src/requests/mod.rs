@@ -1,7 +1,7 @@
 //! What happens to a request between its connection and the engine, for HTTP and gRPC alike.
 //!
 //! `middleware` applies limits and records the outcome, `database_id` and `access` decide whether the request is
-//! served, and `admission` and `calls` give it a thread. `insert_queue`, `transactions`, `commit_notifier`, `stream`
+//! served, and `admission` and `calls` give it a thread. `insert_queue`, `transactions`, `feed`, `stream`
 //! and `cursors` have the state that outlasts one call of the engine. `write_tracking` and `forwarded` have the data that
 //! a node of a cluster keeps with a request. `traffic` counts requests per token and collection. `import` inserts the
 //! items of a stream. `call_streams` unpacks the calls that share a stream. `memory` reserves what a request needs
@@ -13,10 +13,10 @@ pub(crate) mod admission;
 pub(crate) mod call_streams;
 pub(crate) mod calls;
 pub(crate) mod cancelled_writes;
-pub mod commit_notifier;
 pub mod console;
 pub(crate) mod cursors;
 pub(crate) mod database_id;
+pub mod feed;
 pub(crate) mod forwarded;
 pub mod forwarded_copies;
 pub(crate) mod import;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use blockdb::unstable::supervision;
 use blockdb::{Code, Error, Result};
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
@@ -90,28 +90,24 @@ impl<T: Send + 'static> ChunkSender<T> {
         self.sender.is_closed()
     }
 
-    /// Runs `producer` until the client disconnects. An idle feed would notice this only at its next heartbeat, and
-    /// keep its place in the tenant's limit until then.
-    pub async fn until_closed(&self, producer: impl Future<Output = Result<()>>) -> Result<()> {
-        tokio::select! {
-            result = producer => result,
-            () = self.sender.closed() => Ok(()),
-        }
-    }
-
     fn slow_client_error(&self) -> Error {
-        let idle_ms = self.idle_timeout.as_millis();
-        let detail = format!(
-            "the client read nothing for {idle_ms} ms; continue after the last record, or repeat the call"
-        );
-        Error::new(Code::RateLimited, detail)
+        slow_client_error(self.idle_timeout)
     }
 }
 
-/// Returns the chunks that `producer` sends to `receiver`, and then its error, if it fails or panics.
+/// The error for a client that has read nothing for `idle_timeout`.
+pub fn slow_client_error(idle_timeout: Duration) -> Error {
+    let idle_ms = idle_timeout.as_millis();
+    let detail = format!(
+        "the client read nothing for {idle_ms} ms; continue after the last record, or repeat the call"
+    );
+    Error::new(Code::RateLimited, detail)
+}
+
+/// Returns the `chunks` of `producer`, and then its error, if it fails or panics.
 pub fn with_producer_error<T: Send + 'static>(
     app: &App,
-    receiver: mpsc::Receiver<T>,
+    chunks: impl Stream<Item = T> + Send + 'static,
     producer: Task<Result<()>>,
 ) -> BoxStream<'static, Result<T>> {
     let app = app.clone();
@@ -120,7 +116,7 @@ pub fn with_producer_error<T: Send + 'static>(
         outcome.err().map(Err::<T, Error>)
     };
     let failure = stream::once(failure).filter_map(future::ready);
-    ReceiverStream::new(receiver).map(Ok).chain(failure).boxed()
+    chunks.map(Ok).chain(failure).boxed()
 }
 
 impl App {
@@ -145,7 +141,7 @@ impl App {
         let produce = move |app: &App| produce(app, &sender);
         let producer =
             self.spawn_call(self.caller_permits(), permit, None, cancel_on_disconnect, produce);
-        with_producer_error(self, receiver, producer)
+        with_producer_error(self, ReceiverStream::new(receiver), producer)
     }
 }
 

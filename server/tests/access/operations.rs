@@ -177,7 +177,9 @@ fn call_over_grpc(server: &TestServer, db: &Db, operation: &Operation) -> Result
         "collection.explain" => events.find(match_all())?.explain().map(drop),
         "collection.count" => events.count().map(drop),
         "collection.aggregate" => events.aggregate(&Aggregate::new()).map(drop),
-        "collection.changes" => events.changes(None, None)?.try_for_each(|record| record.map(drop)),
+        "collection.changes" => {
+            events.revisions(None, None)?.try_for_each(|record| record.map(drop))
+        }
         "collection.watch" => events.watch(None).map(drop),
         "collection.seal" => events.seal().map(drop),
         "collection.block" => events.block(0).map(drop),

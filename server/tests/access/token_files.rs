@@ -70,7 +70,7 @@ fn a_feed_continues_with_the_new_token_in_the_file() {
 
     store_token("second");
     revoke_and_insert("first");
-    assert_eq!(feed.next().unwrap().unwrap().record.key, "first");
+    assert_eq!(feed.next().unwrap().unwrap().into_record().unwrap().key, "first");
 
     revoke_and_insert("second");
     assert_eq!(feed.next().unwrap().unwrap_err().code(), Code::Unauthenticated);

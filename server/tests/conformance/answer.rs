@@ -104,7 +104,7 @@ pub fn record_to_value(record: Record) -> Value {
 
 /// An event: its record and its cursor.
 pub fn event_to_value(event: Event) -> Value {
-    let mut value = record_to_value(event.record);
+    let mut value = record_to_value(event.record().expect("scenarios wait for records").clone());
     if let Value::Object(value) = &mut value {
         value.insert("cursor", event.cursor);
     }

@@ -23,7 +23,7 @@ use crate::scenario::ScenarioCommand;
 enum Variable {
     Value(Value),
     Transaction(Box<Transaction>),
-    Feed(Watch),
+    Feed(Box<Watch>),
 }
 
 /// Runs the commands of one scenario on a database, and keeps the scenario's variables.
@@ -252,7 +252,7 @@ impl<'a> ScenarioRunner<'a> {
                 let prefix = args.take_string("prefix").unwrap_or_default();
                 let cursor = args.take_string("after");
                 let feed = db.watch(&prefix, cursor.as_deref())?;
-                Ok(self.store_variable(command, Variable::Feed(feed)))
+                Ok(self.store_variable(command, Variable::Feed(Box::new(feed))))
             }
             "verify" => verify(db, args.take_string("collection"), args),
             "stats" => CommandOutput::from_serializable(&db.stats()?),
@@ -372,17 +372,15 @@ impl<'a> ScenarioRunner<'a> {
             },
             "aggregate" => groups_output(collection.aggregate(&args.take_aggregate())?),
             "changes" => {
-                let records = collection
-                    .changes(args.take_log_bound("after"), args.take_log_bound("until"))?;
-                let event = |record: blockdb::Record| Event { cursor: record.cursor(), record };
-                feed_output(command, records.map(|record| record.map(event)))?
+                let (after, until) = (args.take_log_bound("after"), args.take_log_bound("until"));
+                feed_output(command, collection.changes(after, until)?)?
             }
             "watch" => {
                 let feed = match (args.take_log_bound("after"), args.take_object("filter")) {
                     (after, None) => collection.watch(after)?,
                     (after, Some(filter)) => collection.watch_matching(after, filter)?,
                 };
-                self.store_variable(command, Variable::Feed(feed))
+                self.store_variable(command, Variable::Feed(Box::new(feed)))
             }
             "seal" => CommandOutput::from_serializable(&collection.seal()?)?,
             "block" => {
@@ -602,10 +600,13 @@ fn feed_output(
     command: &ScenarioCommand,
     events: impl Iterator<Item = Result<Event>>,
 ) -> Result<CommandOutput> {
+    let events = events.filter(|it| !it.as_ref().is_ok_and(|event| event.record().is_none()));
     if command.variable.is_some() {
         return Ok(events.last().transpose()?.map_or(Value::Null, answer::event_to_value).into());
     }
-    CommandOutput::from_records(events.map(|event| event.map(|event| event.record)))
+    CommandOutput::from_records(
+        events.filter_map(|event| event.map(Event::into_record).transpose()),
+    )
 }
 
 fn build_find(collection: &Collection, args: &mut Arguments) -> Result<Find> {

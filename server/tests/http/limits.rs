@@ -104,7 +104,7 @@ fn a_client_continues_a_slow_loop_in_the_same_snapshot() {
         (events().scan(..).reverse(true).limit(380).iter(), &reversed[..380]),
         (find_all().iter(), &keys[..]),
         (find_all().sort("-$key").unwrap().skip(2).limit(380).iter(), &reversed[2..382]),
-        (events().changes(None, None), &keys[..]),
+        (events().revisions(None, None), &keys[..]),
     ];
     let mut feed = events().watch(0).unwrap();
     wait_until_client_dropped(&server, initial_free_streams);
@@ -114,7 +114,8 @@ fn a_client_continues_a_slow_loop_in_the_same_snapshot() {
         let found: Vec<String> = records.as_mut().unwrap().map(|it| it.unwrap().key).collect();
         assert_eq!(found, *expected);
     }
-    let feed_keys = feed.by_ref().take(keys.len() + 1).map(|event| event.unwrap().record.key);
+    let feed_keys =
+        feed.by_ref().take(keys.len() + 1).map(|event| event.unwrap().into_record().unwrap().key);
     assert!(feed_keys.eq(keys.iter().cloned().chain(["later".to_owned()])));
 }
 

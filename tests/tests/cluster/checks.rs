@@ -95,7 +95,7 @@ impl SimCluster {
         shard.write_sealed_blocks().map_err(error_text)?;
         shard.env.check_healthy().map_err(error_text)?;
         let mut found = BTreeMap::new();
-        for record in db.collection("things").changes(None, None).map_err(error_text)? {
+        for record in db.collection("things").revisions(None, None).map_err(error_text)? {
             let record = record.map_err(error_text)?;
             let Ok(Some(Value::Int(number))) = record.document.get("v") else {
                 return Err(format!("no number in {record:?}"));

@@ -402,7 +402,7 @@ impl ReplicaGroup {
             let root = blockdb::proof::root_at(&tiles, size).map_err(error_text)?;
             tree_heads.push((size, root));
             let mut found: BTreeMap<String, i64> = BTreeMap::new();
-            for record in db.collection("things").changes(None, None).map_err(error_text)? {
+            for record in db.collection("things").revisions(None, None).map_err(error_text)? {
                 let record = record.map_err(error_text)?;
                 let Ok(Some(Value::Int(value))) = record.document.get("v") else {
                     return Err(format!("no value in {record:?}"));
@@ -553,7 +553,7 @@ fn only_the_leader_refuses_a_position_beyond_the_log() {
     group.elect(0).unwrap();
     let record = group.dbs[0].collection("things").insert(("a", doc! { "v": 1 })).unwrap();
     let count_after = |node: usize, bound: LogBound| {
-        let changes = group.dbs[node].collection("things").changes(bound, None);
+        let changes = group.dbs[node].collection("things").revisions(bound, None);
         changes.map(|records| records.count()).map_err(|error| error.code())
     };
     // The second node has not applied the insert yet.
@@ -589,7 +589,7 @@ fn a_node_that_lags_refuses_a_moment_of_which_it_may_lack_records() {
             find.page(10, None).map(|page| page.records.len()),
             find.count().map(|count| count as usize),
             things.aggregate(&groups).map(|groups| groups.len()),
-            things.changes(None, as_of).map(Iterator::count),
+            things.revisions(None, as_of).map(Iterator::count),
         ];
         counts.map(|count| count.map_err(|error| error.code()))
     };

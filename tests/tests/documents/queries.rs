@@ -259,7 +259,7 @@ fn load_into_sqlite(collection: &Collection) -> Connection {
         .execute_batch("CREATE TABLE t (key TEXT PRIMARY KEY, seq INTEGER, doc TEXT)")
         .expect("SQLite answers");
     sqlite.execute_batch("BEGIN").expect("SQLite answers");
-    for record in collection.changes(None, None).expect("changes") {
+    for record in collection.revisions(None, None).expect("changes") {
         let record = record.expect("a record");
         sqlite
             .prepare_cached("INSERT OR REPLACE INTO t VALUES (?, ?, ?)")

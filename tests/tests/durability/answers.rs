@@ -125,7 +125,7 @@ pub fn assert_proofs_match_queries(db: &Db, rng: &mut SeededRng) {
     )
     .unwrap();
     assert_eq!(history.records, payments.history(&key).unwrap_or_default());
-    let all: Vec<Record> = payments.changes(None, None).unwrap().map(Result::unwrap).collect();
+    let all: Vec<Record> = payments.revisions(None, None).unwrap().map(Result::unwrap).collect();
     if let Some(seq) =
         all.get(rng.next_below(all.len().max(1) as u64) as usize).map(|record| record.seq)
     {

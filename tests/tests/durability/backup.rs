@@ -35,7 +35,7 @@ fn open_and_verify_restored(machine: &SimMachine) -> Db {
 }
 
 fn all_records(db: &Db, name: &str) -> Vec<Record> {
-    let changes = db.collection(name).changes(None, None).expect("changes");
+    let changes = db.collection(name).revisions(None, None).expect("changes");
     changes.collect::<blockdb::Result<_>>().expect("records")
 }
 

@@ -24,7 +24,7 @@ fn dump_records(db: &Db) -> String {
         db.collections("").expect("they are listed").into_iter().map(|info| info.name).collect();
     names.push("_system".to_owned());
     for name in names {
-        for record in db.collection(&name).changes(None, None).expect("it is there") {
+        for record in db.collection(&name).revisions(None, None).expect("it is there") {
             text.push_str(&record.expect("a record can be read").to_json());
             text.push('\n');
         }

@@ -189,7 +189,7 @@ fn check_after_crash(machine: &SimMachine, acked: &AckedState) -> Result<(), Str
 
 /// Checks that queries give the same results with the existing indexes as a check of each record.
 fn check_indexes_match_scan(things: &Collection) -> Result<()> {
-    let records = things.changes(None, None)?.collect::<Result<Vec<_>>>()?;
+    let records = things.revisions(None, None)?.collect::<Result<Vec<_>>>()?;
     let check_query = |filter: Document, predicate: &dyn Fn(&Object) -> bool| -> Result<()> {
         let mut expected = Vec::new();
         for record in &records {
@@ -368,7 +368,7 @@ fn dropping_a_collection_ends_its_running_reads() {
     things.create_index("by_n", &["n"], IndexOptions::default()).expect("built");
     let mut scan = things.scan(..).into_iter();
     let mut find = things.find(doc! { "n": { "$gte": 0 } }).expect("a query").into_iter();
-    let mut changes = things.changes(None, None).expect("changes");
+    let mut changes = things.revisions(None, None).expect("changes");
     for _ in 0..3 {
         scan.next().expect("a record").expect("read");
         find.next().expect("a record").expect("read");

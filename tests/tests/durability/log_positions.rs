@@ -60,22 +60,25 @@ fn a_restored_log_refuses_positions_after_its_backup_and_accepts_earlier_ones() 
     {
         insert(&restored, new_keys);
         if new_keys.len() == 1 {
-            assert_refused(restored.changes(Some(bare_seq), None));
+            assert_refused(restored.revisions(Some(bare_seq), None));
             assert_refused(restored.watch(Some(bare_seq)));
         }
         for position in &positions {
-            assert_refused(restored.changes(*position, None));
-            assert_refused(restored.changes(None, *position));
+            assert_refused(restored.revisions(*position, None));
+            assert_refused(restored.revisions(None, *position));
             assert_refused(restored.watch(*position));
         }
         assert_refused(restored_db.changes("", Some(&cursor)));
         assert_refused(restored_db.watch("", Some(&cursor)));
     }
     let (positions, _) = resume_positions(&restored_db, &restored, "old");
-    assert_eq!(keys(restored.changes(positions[0], None).expect("common"))[0], "new-0");
+    assert_eq!(keys(restored.revisions(positions[0], None).expect("common"))[0], "new-0");
     // A position of the original database still works there.
     insert(&events, &["later"]);
-    let later = db.changes("", Some(&cursor)).expect("its own").map(|event| Ok(event?.record));
+    let later = db
+        .changes("", Some(&cursor))
+        .expect("its own")
+        .map(|event| Ok(event?.into_record().unwrap()));
     assert_eq!(keys(later), ["later"]);
 }
 
@@ -106,11 +109,14 @@ fn a_position_of_a_dropped_collection_is_refused_in_its_successor() {
         db.create_collection("events", Default::default()).expect("made again");
         insert(&events, &["c", "d", "e"]);
         for position in &positions {
-            assert_refused(events.changes(*position, None));
+            assert_refused(events.revisions(*position, None));
             assert_refused(events.watch(*position));
         }
         // A feed of all collections returns the new events after the old one.
-        let all = db.changes("", Some(&cursor)).expect("one order").map(|event| Ok(event?.record));
+        let all = db
+            .changes("", Some(&cursor))
+            .expect("one order")
+            .map(|event| Ok(event?.into_record().unwrap()));
         assert_eq!(keys(all), ["c", "d", "e"]);
     }
 }
@@ -123,20 +129,23 @@ fn a_position_in_every_form_resumes_after_its_record() {
     events.insert_many((0..3).map(|n| (format!("e-{n}"), doc! {}))).expect("one batch, one time");
     let mut feed = events.watch(Some(LogPosition::Seq(0))).expect("a feed");
     let event = feed.next_within(Duration::from_secs(5)).expect("a feed").expect("e-0");
-    let record = &event.record;
+    let record = event.record().unwrap();
     for position in
         [record.seq.to_string(), LogBound::from(record).to_string(), event.cursor.clone()]
     {
         let bound = LogBound::parse(&position).expect("a place");
         assert_eq!(
-            keys(events.changes(bound, None).expect("its log")),
+            keys(events.revisions(bound, None).expect("its log")),
             ["e-1", "e-2"],
             "{position}"
         );
     }
     // Positions that name a record can also start a feed of many collections.
     for cursor in [LogBound::from(record).to_string(), event.cursor.clone()] {
-        let all = db.changes("", Some(&cursor)).expect("a feed").map(|event| Ok(event?.record));
+        let all = db
+            .changes("", Some(&cursor))
+            .expect("a feed")
+            .map(|event| Ok(event?.into_record().unwrap()));
         assert_eq!(keys(all), ["e-1", "e-2"], "{cursor}");
     }
     assert_eq!(
@@ -164,7 +173,10 @@ fn a_read_only_process_continues_at_positions_that_are_not_sealed_yet() {
     let reader_events = reader.collection("events");
     let newest = insert(&events, &["a", "b"]).remove(1);
     for position in [LogBound::from(Some(LogPosition::Seq(newest.seq))), LogBound::from(&newest)] {
-        assert_eq!(keys(reader_events.changes(position, None).expect("a known position")), [""; 0]);
+        assert_eq!(
+            keys(reader_events.revisions(position, None).expect("a known position")),
+            [""; 0]
+        );
     }
     let position = LogBound::from(&newest).to_string();
     assert_eq!(reader.changes("", Some(&position)).expect("a known position").count(), 0);
@@ -172,8 +184,8 @@ fn a_read_only_process_continues_at_positions_that_are_not_sealed_yet() {
     insert(&events, &["c"]);
     events.seal().expect("sealed");
     let event = feed.next_within(Duration::from_secs(20)).expect("a feed").expect("it comes");
-    assert_eq!(event.record.key, "c");
-    assert_refused(reader_events.changes(Some(LogPosition::Seq(99)), None));
+    assert_eq!(event.into_record().unwrap().key, "c");
+    assert_refused(reader_events.revisions(Some(LogPosition::Seq(99)), None));
     assert_refused(reader.changes("", Some("99@2026-01-31T12:00:00Z")));
 }
 
@@ -191,7 +203,7 @@ fn a_watch_on_a_database_opened_read_only_follows_the_process_that_writes() {
         for feed in [&mut collection_feed, &mut database_feed] {
             let event =
                 feed.next_within(Duration::from_secs(20)).expect("a feed").expect("it comes");
-            assert_eq!(event.record.key, key);
+            assert_eq!(event.into_record().unwrap().key, key);
         }
     }
     reader.close().expect("it closes");

@@ -279,7 +279,7 @@ fn verified_reads_return_proven_records_and_trust_only_the_configuration() {
         .collect::<Result<_, _>>()
         .expect("proven");
     let changes: Vec<_> =
-        records.changes(None, None).expect("begins").collect::<Result<_, _>>().expect("reads");
+        records.revisions(None, None).expect("begins").collect::<Result<_, _>>().expect("reads");
     assert_eq!(all, changes);
     let range_records = records.scan_verified(Some(all[2].seq), Some(all[5].seq)).expect("begins");
     let range_records: Vec<_> = range_records.collect::<Result<_, _>>().expect("proven");

@@ -113,7 +113,7 @@ fn run_backup_workload(world: &Arc<SimCluster>) -> CheckResult {
     let db = restore_from_bucket(&world.bucket, None).map_err(error_text)?;
     for name in COLLECTIONS {
         let found: Result<Vec<Record>> =
-            db.collection(name).changes(None, None).and_then(Iterator::collect);
+            db.collection(name).revisions(None, None).and_then(Iterator::collect);
         if found.map_err(error_text)? != collection_records(world, name)? {
             return Err(format!("the restored collection {name} differs"));
         }

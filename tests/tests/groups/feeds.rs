@@ -26,7 +26,7 @@ fn move_directly(source: &Shard, target: &Shard) -> Result<()> {
 }
 
 fn records(events: impl Iterator<Item = Result<Event>>) -> Result<Vec<Record>> {
-    events.map(|event| event.map(|event| event.record)).collect()
+    events.map(|event| event.map(|event| event.into_record().unwrap())).collect()
 }
 
 #[test]

@@ -117,8 +117,10 @@ impl Observations {
         let mut all_records = Vec::new();
         for name in COLLECTIONS {
             let records = collection_records(cluster, name)?;
-            let feed_records =
-                events.iter().map(|event| &event.record).filter(|it| it.collection == name);
+            let feed_records = events
+                .iter()
+                .map(|event| event.record().unwrap())
+                .filter(|it| it.collection == name);
             if !feed_records.clone().eq(&records) {
                 let feed_records = Vec::from_iter(feed_records.map(|it| it.seq));
                 let stored = Vec::from_iter(records.iter().map(|it| it.seq));

@@ -70,7 +70,7 @@ pub fn collection_records(cluster: &SimCluster, name: &str) -> CheckResult<Vec<R
     let leaders = GROUPS.into_iter().filter_map(|group| cluster.leader(group));
     let owners: Vec<_> = leaders.filter(|it| it.shard().snapshot().by_name(name).is_ok()).collect();
     let [owner] = &owners[..] else { return Err(format!("{} groups have {name}", owners.len())) };
-    owner.db.collection(name).changes(None, None).and_then(Iterator::collect).map_err(error_text)
+    owner.db.collection(name).revisions(None, None).and_then(Iterator::collect).map_err(error_text)
 }
 
 impl Transfers {

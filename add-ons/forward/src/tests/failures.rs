@@ -121,17 +121,43 @@ fn a_failure_ends_when_the_events_that_wait_are_dropped() {
 }
 
 #[test]
-fn a_large_backlog_does_not_delay_another_collection() {
+fn a_backlog_arrives_in_the_order_of_time_over_all_collections_also_after_an_outage() {
+    for error_count in [0, 5, 6, 7, 8] {
+        let fixture = Fixture::new();
+        let collections = ["one", "two", "three"].map(|name| fixture.create(name));
+        let text = "x".repeat(100_000);
+        let keys: Vec<String> = (0..30).map(|number| format!("k{number}")).collect();
+        for (number, key) in keys.iter().enumerate() {
+            collections[number * number % 7 % 3]
+                .insert((key.as_str(), doc! { "text": &*text }))
+                .unwrap();
+        }
+        let mut requests = 0..;
+        fixture.behave(
+            move |_| if requests.next() < Some(error_count) { erred() } else { accepted() },
+        );
+        fixture.run(&mut fixture.start(), 30);
+        assert_eq!(Vec::from_iter(fixture.keys().into_iter().filter(|it| it != "refusal")), keys);
+    }
+}
+
+#[test]
+fn an_event_that_always_gets_an_error_waits_alone_and_is_named() {
     let fixture = Fixture::new();
-    let text = "x".repeat(100_000);
-    for name in ["one", "two"] {
-        let items = (0..30).map(|number| (format!("k{number}"), doc! { "text": &*text }));
-        fixture.create(name).insert_many(items).unwrap();
-    }
-    insert_keys(&fixture.create("quiet"), &["urgent"]);
+    let comments = fixture.create("comments");
+    insert_keys(&comments, &["poison", "later"]);
+    fixture.create("logins").insert_many((0..2000).map(|_| doc! {})).unwrap();
+    fixture.behave(|body| if contains(body, "poison") { erred() } else { accepted() });
     let mut forwarder = fixture.start();
-    for _ in 0..3 {
-        fixture.step(&mut forwarder);
-    }
-    assert!(fixture.keys().contains(&"urgent".to_owned()));
+    fixture.run(&mut forwarder, 1);
+    assert_eq!(fixture.counts().delivered, 2000);
+    let seq = comments.get("poison").unwrap().unwrap().seq;
+    fixture.assert_note(&format!("responds to seq {seq} of comments with status 500"));
+    fixture.run(&mut forwarder, 60);
+    assert!(fixture.inbox.lock().request_count < 30);
+
+    fixture.behave(|_| accepted());
+    fixture.run(&mut forwarder, 11);
+    assert!(fixture.keys().ends_with(&["poison", "later"].map(str::to_owned)));
+    assert!(fixture.progress.status().failures.is_empty());
 }

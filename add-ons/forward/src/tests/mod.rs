@@ -35,8 +35,12 @@ fn refused(status: u16) -> (Outcome, bool) {
     (Outcome::Refused { status, message: QUOTE.to_owned() }, false)
 }
 
+fn erred() -> (Outcome, bool) {
+    (Outcome::Erred { status: 500, message: QUOTE.to_owned() }, false)
+}
+
 fn failed() -> (Outcome, bool) {
-    let reason = "status 500".to_owned();
+    let reason = "status 503".to_owned();
     (Outcome::Failed { reason, message: QUOTE.to_owned(), retry_after: None }, false)
 }
 

@@ -19,6 +19,8 @@ enum Mood {
     #[default]
     Healthy,
     Away,
+    /// It responds to all requests with status 500.
+    Broken,
     /// It keeps the events, but its response is lost.
     Mute,
     /// It refuses all requests.
@@ -29,8 +31,15 @@ enum Mood {
     Forgetful,
 }
 
-const MOODS: [Mood; 6] =
-    [Mood::Healthy, Mood::Away, Mood::Mute, Mood::Misconfigured, Mood::Cramped, Mood::Forgetful];
+const MOODS: [Mood; 7] = [
+    Mood::Healthy,
+    Mood::Away,
+    Mood::Broken,
+    Mood::Mute,
+    Mood::Misconfigured,
+    Mood::Cramped,
+    Mood::Forgetful,
+];
 
 /// The destination. Keys are unique in all collections.
 #[derive(Default)]
@@ -54,6 +63,7 @@ impl Receiver {
         let mut result = accepted();
         match self.mood {
             Mood::Away => return failed(),
+            Mood::Broken => return erred(),
             Mood::Misconfigured => {
                 return (Outcome::Refused { status: 400, message: "no".to_owned() }, false);
             }

@@ -333,9 +333,8 @@ impl<F: Fn() -> Option<Db>> Term<'_, F> {
     }
 
     fn source(&self) -> Source {
-        let server = self.server.clone();
         if self.has_groups {
-            Source::with_groups(self.db.clone(), move || server.databases())
+            Source::with_groups(self.db.clone())
         } else {
             Source::new(self.db.clone())
         }

@@ -41,7 +41,7 @@ impl<'a> SalvageReader<'a> {
                 return Err(Error::invalid(detail));
             }
         };
-        let records = collection.changes(after, until)?;
+        let records = collection.revisions(after, until)?;
         let buffered_records = VecDeque::new();
         Ok(SalvageReader {
             collection,
@@ -60,7 +60,7 @@ impl<'a> SalvageReader<'a> {
             let seq = self.last_seq.map_or(0, |last| last + 1);
             let leaf_records = self
                 .collection
-                .changes(self.last_seq.map(LogPosition::Seq), Some(LogPosition::Seq(seq)));
+                .revisions(self.last_seq.map(LogPosition::Seq), Some(LogPosition::Seq(seq)));
             let leaf_records = leaf_records.and_then(|records| records.collect::<Result<Vec<_>>>());
             self.last_seq = Some(seq);
             match leaf_records {
@@ -73,7 +73,8 @@ impl<'a> SalvageReader<'a> {
                 Err(error) => return Err(error),
             }
         }
-        self.records = self.collection.changes(self.last_seq.map(LogPosition::Seq), self.until)?;
+        self.records =
+            self.collection.revisions(self.last_seq.map(LogPosition::Seq), self.until)?;
         Ok(())
     }
 }

@@ -99,7 +99,7 @@ impl RecordSelection {
             None => {
                 let filter = parse_filter_for(&self.collection, &self.filter)?;
                 Ok(Box::new(
-                    self.filter_records(self.collection.changes(self.after, self.until)?, filter),
+                    self.filter_records(self.collection.revisions(self.after, self.until)?, filter),
                 ))
             }
         }

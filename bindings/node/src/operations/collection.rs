@@ -3,12 +3,12 @@
 use blockdb::api::calls::run_blocking;
 use blockdb::api::results::InsertMany;
 use blockdb::{
-    Collection, Document, EraseOptions, ErasedRevisions, Error, Event, FindVerifiedOptions,
-    OnError, ProveFindOptions, ProveOptions, QueryWarnings, Record, Result,
+    Collection, Document, EraseOptions, ErasedRevisions, Error, FindVerifiedOptions, LogBound,
+    OnError, ProveFindOptions, ProveOptions, QueryWarnings, Result,
 };
 
 use crate::operations::bulk_insert::BulkInsertStream;
-use crate::operations::cursor::{ResultCursor, WatchCursor, page_or_cursor};
+use crate::operations::cursor::{ResultCursor, WatchCursor, first_events, page_or_cursor};
 use crate::operations::{NativeObject, periods, unknown_operation_error};
 use crate::request::RequestDecoder;
 use crate::response::{NativeResponse, ResponseWriter};
@@ -147,22 +147,22 @@ pub fn execute(
                 .with_warnings(&warnings_sink)
         }
         "changes" => {
-            let records =
-                collection.changes(request.read_log_bound()?, request.read_log_bound()?)?;
-            let limit = request
-                .read_optional(RequestDecoder::read_number)?
-                .map_or(usize::MAX, |limit| limit as usize);
-            let event = |record: Record| Event { cursor: record.cursor(), record };
-            let changes = records.take(limit).map(move |record| record.map(event));
-            NativeResponse::Resource(NativeObject::Events(ResultCursor::new(Box::new(changes))))
+            let (after, until) = (request.read_log_bound()?, request.read_log_bound()?);
+            let limit = request.read_optional(RequestDecoder::read_number)?;
+            let events = match request.read_optional(RequestDecoder::object)? {
+                Some(filter) => collection.changes_matching(after, until, filter)?,
+                None => collection.changes(after, until)?,
+            };
+            first_events(events, limit)
         }
         "watch" => {
-            let after = request.read_log_bound()?;
+            let after =
+                LogBound::parse_watch_start(request.read_optional(RequestDecoder::read_text)?)?;
             let watch = match request.read_optional(RequestDecoder::object)? {
                 Some(filter) => collection.watch_matching(after, filter)?,
                 None => collection.watch(after)?,
             };
-            NativeResponse::Resource(NativeObject::Feed(WatchCursor::new(watch)))
+            NativeResponse::Resource(NativeObject::Feed(Box::new(WatchCursor::new(watch))))
         }
         "prove" => {
             let key = request.read_text()?;

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::{Error, QueryWarnings, Record, Records, Result, Watch};
+use blockdb::{Error, Events, QueryWarnings, Record, Records, Result, Watch};
 
 use crate::operations::{NativeObject, unknown_operation_error};
 use crate::request::RequestDecoder;
@@ -34,6 +34,12 @@ pub fn page_or_cursor(mut records: Records, warnings: QueryWarnings) -> NativeRe
     let state =
         CursorState { items: Box::new(first_page.into_iter().chain(records)), pending_error: None };
     NativeResponse::Resource(NativeObject::Records(ResultCursor(Mutex::new(state), warnings)))
+}
+
+/// Returns a cursor over the first `limit` of `events`.
+pub fn first_events(events: Events, limit: Option<u64>) -> NativeResponse {
+    let events = events.take(limit.map_or(usize::MAX, |limit| limit as usize));
+    NativeResponse::Resource(NativeObject::Events(ResultCursor::new(Box::new(events))))
 }
 
 /// A result that is read on demand.
@@ -107,18 +113,19 @@ impl WatchCursor {
     }
 
     /// Waits for an event, at most for the given number of milliseconds, and also returns the following events that
-    /// are already available. The response begins with a warning as JSON, or `null`. If it has neither a warning nor
-    /// events, the time is over.
+    /// are already available. The response begins with a warning as JSON, or `null`, and the cursor after
+    /// the page. If it has neither a warning nor events, the time is over.
     fn next_page(&self, mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
         let timeout = request
             .read_optional(RequestDecoder::read_number)?
             .map_or(Duration::MAX, Duration::from_millis);
         let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
         let (events, warning) = watch.page_or_warning(timeout)?;
-        let mut writer = match warning {
+        let writer = match warning {
             Some(warning) => ResponseWriter::new().json(&warning),
             None => ResponseWriter::new().optional(None::<&str>),
         };
+        let mut writer = writer.optional(watch.cursor());
         events.iter().for_each(|event| writer.write_event(event));
         Ok(writer.with_bool(true).into())
     }

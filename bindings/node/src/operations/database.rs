@@ -6,14 +6,14 @@ use blockdb::api::calls::current_cancellation_flag;
 use blockdb::proof::VerifierKeys;
 use blockdb::unstable::system::Host;
 use blockdb::{
-    Db, FieldChanges, OperationList, OperationResult, OperationResults, Result, Trust,
-    VerifyOptions,
+    Db, FeedQuery, FieldChanges, LogBound, OperationList, OperationResult, OperationResults,
+    Result, Trust, VerifyOptions,
 };
 use blockdb_storage::{PublishedOptions, verify_published};
 use blockdb_transfer::Caller;
 use blockdb_transfer::named_options::TransferCall;
 
-use crate::operations::cursor::{ResultCursor, WatchCursor};
+use crate::operations::cursor::{WatchCursor, first_events};
 use crate::operations::{NativeObject, transaction, unknown_operation_error};
 use crate::request::RequestDecoder;
 use crate::response::{NativeResponse, ResponseWriter};
@@ -41,18 +41,19 @@ pub fn execute_database_operation(
         "begin" => transaction::begin(db, false, request)?,
         "begin_update" => transaction::begin(db, true, request)?,
         "changes" => {
-            let prefix = request.read_text()?;
-            let cursor = request.read_optional(RequestDecoder::read_text)?;
-            NativeResponse::Resource(NativeObject::Events(ResultCursor::new(
-                db.changes(prefix, cursor)?,
-            )))
+            let query = FeedQuery::prefix(request.read_text()?);
+            let query = query.after(request.read_log_bound()?).until(request.read_log_bound()?);
+            let limit = request.read_optional(RequestDecoder::read_number)?;
+            let filter = request.read_optional(RequestDecoder::object)?;
+            first_events(db.changes_with(&FeedQuery { filter, ..query })?, limit)
         }
         "watch" => {
-            let prefix = request.read_text()?;
-            let cursor = request.read_optional(RequestDecoder::read_text)?;
-            NativeResponse::Resource(NativeObject::Feed(WatchCursor::new(
-                db.watch(prefix, cursor)?,
-            )))
+            let query = FeedQuery::prefix(request.read_text()?);
+            let after =
+                LogBound::parse_watch_start(request.read_optional(RequestDecoder::read_text)?)?;
+            let filter = request.read_optional(RequestDecoder::object)?;
+            let watch = db.watch_with(&FeedQuery { after, filter, ..query })?;
+            NativeResponse::Resource(NativeObject::Feed(Box::new(WatchCursor::new(watch))))
         }
         "verify" => {
             let options = VerifyOptions {

@@ -38,7 +38,7 @@ pub enum NativeObject {
     /// Changes that are read in pages.
     Events(ResultCursor<Event>),
     /// Future changes.
-    Feed(WatchCursor),
+    Feed(Box<WatchCursor>),
     /// A running bulk insert.
     BulkInsert(BulkInsertStream),
     /// The lines of a logger that are not yet stored.

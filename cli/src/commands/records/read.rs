@@ -128,7 +128,7 @@ impl HistoryCommand {
                 let resolve_bound = |bound| {
                     if is_followed { collection.resolve_source_time(bound) } else { Ok(bound) }
                 };
-                let records = collection.changes(resolve_bound(after)?, resolve_bound(until)?)?;
+                let records = collection.revisions(resolve_bound(after)?, resolve_bound(until)?)?;
                 let rows = records
                     .filter(|it| !it.as_ref().is_ok_and(|it| is_followed && it.key == GAPS_KEY));
                 output.write_records_with(
@@ -159,7 +159,7 @@ impl HistoryCommand {
             let collection = db.collection(&info.name);
             print_warnings(output.format(), &collection.warnings_between(after, until)?);
             let mut seqs: Option<RangeInclusive<u64>> = None;
-            for record in collection.changes(
+            for record in collection.revisions(
                 collection.resolve_source_time(after)?,
                 collection.resolve_source_time(until)?,
             )? {
@@ -187,7 +187,7 @@ impl HistoryCommand {
         let cursor = first_stored_time.map(|time| just_before(time).to_string());
         let records = db
             .changes("", cursor.as_deref())?
-            .map(|event| event.map(|event| event.record))
+            .filter_map(|event| event.map(blockdb::Event::into_record).transpose())
             .take_while(|record| !record.as_ref().is_ok_and(is_after_last))
             .filter(|record| record.as_ref().map_or(true, is_shown))
             .map(|record| record.and_then(for_display));

@@ -1,10 +1,11 @@
-//! `watch`: prints records as they are committed, until interrupted or until the end of a period.
+//! `watch`: prints records and removals as they are committed, until interrupted or until the end of a period.
 
 use std::time::Duration;
 
 use blockdb::unstable::system::Host;
-use blockdb::{Error, LogBound, Record, Timestamp};
+use blockdb::{Commit, Error, Event, FeedItem, FeedQuery, LogBound, Timestamp};
 use clap::Args;
+use serde_json::json;
 
 use crate::args::{Cli, option_parser};
 use crate::commands::records::find::parse_filter;
@@ -22,22 +23,28 @@ Example:
   blockdb watch events --after 1200 --filter '{\"user\": \"u1\"}'
   blockdb watch events --since 15m
 
-Output starts with the next committed record, or after the position given by --after: a sequence
-number, a time, or both values of a record, joined by @ (see blockdb export --help). A server sends
-records as soon as they are committed. If --db is a folder, the command shows records after the writing
-process has sealed them, usually within a second. With
---until, the command ends at that time.")]
+Output starts with the next commit, or after the position given by --after: start, a cursor, a sequence
+number, a time, or both values of a record, joined by @ (see blockdb export --help). An erasure, an
+expiry or a drop is printed as a removal. A server sends records as soon as they are committed. If --db
+is a folder, the command shows them within a second. With --until, the command ends at that time.")]
 pub struct WatchCommand {
     /// Name of the collection
     name: String,
-    /// Start after this sequence number, time or SEQ@TIME instead of now
-    #[arg(long, value_name = "X", value_parser = option_parser(LogBound::parse))]
+    /// Start after this cursor, sequence number, time or SEQ@TIME, or at the start, instead of now
+    #[arg(long, value_name = "X", value_parser = option_parser(parse_start))]
     after: Option<LogBound>,
     /// Only records that match this JSON object
     #[arg(long, value_name = "FILTER")]
     filter: Option<String>,
+    /// Print one line of JSON for each commit, with its removals, its records and its cursor
+    #[arg(long)]
+    commits: bool,
     #[command(flatten)]
     period: LogPeriodArgs,
+}
+
+fn parse_start(text: &str) -> blockdb::Result<LogBound> {
+    LogBound::parse_watch_start(Some(text))
 }
 
 impl WatchCommand {
@@ -64,14 +71,22 @@ impl WatchCommand {
                 Some(self.period.resolve(&collection)?.add_to_filter(filter.unwrap_or_default())?);
         }
         let filter = filter.map(|filter| self.period.add_zone_to_filter(filter));
-        let mut watch = match &filter {
-            Some(filter) => collection.watch_matching(after, filter.clone())?,
-            None => collection.watch(after)?,
-        };
-        let mut print_record = |record: &Record| -> CommandResult {
-            // A feed that starts in the future begins with the next commit.
-            if start_time.is_none_or(|start_time| record.timestamp >= start_time) {
-                output.write_record(record)?;
+        let query = FeedQuery { filter, ..FeedQuery::collection(&self.name) };
+        let mut watch = db.watch_with(&query.clone().after(after))?;
+        let mut commit = Commit::default();
+        let mut print_event = |event: Event| -> CommandResult {
+            match &event.item {
+                // A feed that starts in the future begins with the next commit.
+                item if start_time.is_some_and(|start_time| item.timestamp() < start_time) => {}
+                _ if self.commits => {
+                    if let Some(commit) = commit.push(event) {
+                        output.write_line(&commit_json(&commit))?;
+                    }
+                }
+                FeedItem::Record(record) => output.write_record(record)?,
+                FeedItem::Removal(removal) => {
+                    output.write_object(&json!({ "removal": removal }))?
+                }
             }
             // Flush after each record, so that readers of a pipe see it immediately.
             Ok(output.flush()?)
@@ -83,27 +98,28 @@ impl WatchCommand {
                     return Ok(());
                 }
                 print_warnings(cli.output, &warning);
-                events.iter().try_for_each(|event| print_record(&event.record))?;
+                events.into_iter().try_for_each(&mut print_event)?;
             }
         };
         while let remaining_us @ 1.. = end_time.micros() - now().micros() {
             let wait = Duration::from_micros(remaining_us.min(WAIT_US_MAX).unsigned_abs());
             let Some(event) = watch.next_within(wait)? else { continue };
-            if event.record.timestamp > end_time {
+            if event.item.timestamp() > end_time {
                 return Ok(());
             }
-            print_record(&event.record)?;
-            after = LogBound::from(&event.record);
+            after = LogBound::parse(&event.cursor)?;
+            print_event(event)?;
         }
         // The feed may not have delivered all records of the period yet.
-        let filter =
-            blockdb_transfer::period::parse_filter_for(&collection, &filter.unwrap_or_default())?;
-        for record in collection.changes(after, until)? {
-            let record = record?;
-            if filter.accepts_unambiguously(&record.encoded())? {
-                print_record(&record)?;
-            }
-        }
-        Ok(())
+        db.changes_with(&query.after(after).until(until))?.try_for_each(|event| print_event(event?))
     }
+}
+
+fn commit_json(Commit { removals, records, cursor }: &Commit) -> String {
+    let records: Vec<String> = records.iter().map(|record| record.to_json()).collect();
+    format!(
+        r#"{{"cursor":"{cursor}","removals":{},"records":[{}]}}"#,
+        json!(removals),
+        records.join(",")
+    )
 }

@@ -109,15 +109,18 @@ fn feeds_lists_and_results_of_commits_cover_all_groups() {
 
     let events: Vec<_> = db.changes("bank.", None).unwrap().map(Result::unwrap).collect();
     assert_eq!(events.len(), 3 + 4 + 12);
-    assert!(events.is_sorted_by_key(|event| event.record.timestamp));
+    assert!(events.is_sorted_by_key(|event| event.record().unwrap().timestamp));
     for event in &events[BANKS.len()..] {
-        assert_eq!(watch.next_within(wait::TIMEOUT).unwrap().unwrap().record, event.record);
+        let live = watch.next_within(wait::TIMEOUT).unwrap().unwrap();
+        assert_eq!((&live.item, live.ends_commit), (&event.item, event.ends_commit));
     }
     for (index, event) in events.iter().enumerate() {
-        let rest =
-            db.changes("bank.", Some(&event.cursor)).unwrap().map(|event| event.unwrap().record);
+        let rest = db
+            .changes("bank.", Some(&event.cursor))
+            .unwrap()
+            .map(|event| event.unwrap().into_record().unwrap());
         assert!(
-            rest.eq(events[index + 1..].iter().map(|event| event.record.clone())),
+            rest.eq(events[index + 1..].iter().map(|event| event.record().unwrap().clone())),
             "after event {index}"
         );
     }

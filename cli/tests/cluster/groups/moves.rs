@@ -23,7 +23,10 @@ fn insert_until_stopped(events: &Collection, writer: u64, should_stop: &AtomicBo
 
 /// Returns the keys of all events before the key `last`.
 fn collect_watched_keys(watch: Watch) -> Vec<String> {
-    watch.map(|event| event.unwrap().record.key).take_while(|key| key != "last").collect()
+    watch
+        .map(|event| event.unwrap().into_record().unwrap().key)
+        .take_while(|key| key != "last")
+        .collect()
 }
 
 #[test]
@@ -69,7 +72,7 @@ fn a_collection_moves_three_times_around_while_it_is_written_read_and_watched() 
         writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect()
     });
     let stored_records: Vec<Record> =
-        events.changes(None, None).unwrap().map(Result::unwrap).collect();
+        events.revisions(None, None).unwrap().map(Result::unwrap).collect();
     let mut expected = [vec![idempotent_record], written_records].concat();
     expected.sort_by_key(|record| record.seq);
     assert!(

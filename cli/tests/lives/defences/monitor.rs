@@ -159,7 +159,8 @@ impl Monitor {
         let db = options.read_only(true).open(Path::new("/again"))?;
         checks::check_verify_clean(&db)?;
         for (name, model_collection) in &model.collections {
-            let found = checks::records_by_serial_number(db.collection(name).changes(None, None)?)?;
+            let found =
+                checks::records_by_serial_number(db.collection(name).revisions(None, None)?)?;
             // The restore runs a round of expiry.
             let mut retained = model_collection.live_records().filter(|entry| {
                 model_collection.retain_max_days == 0 && entry.state == RecordState::Live

@@ -186,7 +186,7 @@ fn compare_proofs(life: &mut LifeSimulation, name: &str) -> CheckResult {
         model_collection.records.iter().filter(|it| it.key == key),
     )?;
 
-    let stored = checks::records_by_serial_number(life.db().collection(name).changes(None, None)?)?;
+    let stored = checks::records_by_serial_number(life.db().collection(name).revisions(None, None)?)?;
     let positions: Vec<_> = stored.iter().map(|(number, it)| (*number, Some(it.seq))).collect();
     let (max_number, as_of_seq) = life.pick_random(&[&positions[..], &[(u64::MAX, None)]].concat());
     let as_of_options = ProveFindOptions { as_of_seq, ..default_options.clone() };

@@ -184,7 +184,7 @@ fn restore_earlier(life: &mut LifeSimulation) -> CheckResult {
     let mut erasure_requested_numbers = BTreeSet::new();
     for (name, model_collection) in &life.model.collections {
         let found_records =
-            checks::records_by_serial_number(life.db().collection(name).changes(None, None)?)?;
+            checks::records_by_serial_number(life.db().collection(name).revisions(None, None)?)?;
         // A dropped collection is purged after some days, and the file lists it from then on.
         let is_dropped = lost_model
             .collections

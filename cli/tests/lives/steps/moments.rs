@@ -38,7 +38,7 @@ fn restore_to_moment(life: &mut LifeSimulation) -> CheckResult {
         let expected =
             model_collection.live_records().filter(|entry| entry.commit_time_us <= time_us);
         let expected: Vec<u64> = expected.map(|entry| entry.serial_number).collect();
-        let found = checks::records_by_serial_number(db.collection(name).changes(None, None)?)?;
+        let found = checks::records_by_serial_number(db.collection(name).revisions(None, None)?)?;
         ensure!(
             found.keys().eq(&expected),
             "{name} has {:?} instead of {expected:?}",

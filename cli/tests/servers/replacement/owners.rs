@@ -124,6 +124,27 @@ fn without_a_marker_only_the_folder_that_has_made_the_backup_continues_it() {
     site.run_ok("ls share/owners/*");
 }
 
+#[test]
+fn a_copy_does_not_continue_the_backup_that_its_original_has_made_by_hand() {
+    let site = Site::with_folder();
+    site.run_ok("blockdb --db shop backup $PWD/weekly && cp -a shop copy");
+    site.run_refused("blockdb --db copy backup $PWD/weekly", "a clone or a snapshot");
+    site.run_ok("blockdb --db shop backup $PWD/weekly");
+}
+
+#[test]
+fn a_copy_from_before_the_first_backup_does_not_stop_its_original() {
+    let site = Site::with_folder();
+    site.run_ok("cp -a shop clone");
+    site.serve_and_back_up();
+    site.run_ok(SWAP_MACHINES);
+    let server = site.serve("shop");
+    site.run_refused(BACK_UP_NOW, "it was moved");
+    assert!(server.terminate().success());
+    site.run_ok(SWAP_MACHINES);
+    site.serve_and_back_up();
+}
+
 /// Replaces the files of the database by those in `copy`. The folder stays the same, as on a clone of the whole machine.
 fn start_from_snapshot(site: &Site, copy: &str) {
     site.run_ok(&format!("rm -r shop/data/* && cp -a {copy}/. shop/data"));
@@ -183,7 +204,7 @@ fn a_damaged_marker_is_not_taken_for_one_without_a_successor() {
     site.insert("first");
     site.serve_and_back_up();
     site.run_ok("echo damage > share/owners/000000000999");
-    site.run_refused(&site.restore_command("trial", ""), "Otherwise delete this folder");
+    site.run_refused(&site.restore_command("trial", ""), "delete only its subfolder `owners`");
     site.run_ok("rm -r share/owners");
     site.serve_and_back_up();
     assert_eq!(site.restored_keys(), keys(["first"]));

@@ -169,7 +169,7 @@ fn the_feed_of_the_audit_log_needs_the_permission_audit() {
     let fixture = Fixture::simulated(&SimClock::new(0));
     let events_for = |role: &str, prefix: &str| {
         let db = fixture.login(&fixture.create_token(&format!("{role}{prefix}"), &[role], &[]));
-        db.engine.changes_of(prefix, None).map(Iterator::count)
+        db.changes(prefix, None).map(Iterator::count)
     };
     assert!(events_for("auditor", "_audit").unwrap() > 0);
     assert_eq!(events_for("auditor", "").unwrap(), 0);

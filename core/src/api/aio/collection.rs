@@ -440,12 +440,22 @@ impl Collection {
         offload_non_resumable(move || inner.diff_revisions(&key, from, to)).await
     }
 
-    /// Returns all revisions in the order of the log, after `after` and up to `until` ([`crate::Collection::changes`]).
-    pub fn changes(&self, after: impl Into<LogBound>, until: impl Into<LogBound>) -> Stream {
+    /// Returns the records and removals after `after` and up to `until` ([`crate::Collection::changes`]).
+    pub fn changes(
+        &self,
+        after: impl Into<LogBound>,
+        until: impl Into<LogBound>,
+    ) -> Stream<crate::Event> {
+        let (inner, after, until) = (self.0.clone(), after.into(), until.into());
+        Stream::lazy(move || crate::host::suspension::run_blocking(|| inner.changes(after, until)))
+    }
+
+    /// Returns all revisions in the order of the log, after `after` and up to `until` ([`crate::Collection::revisions`]).
+    pub fn revisions(&self, after: impl Into<LogBound>, until: impl Into<LogBound>) -> Stream {
         let inner = self.0.clone();
         let after = after.into();
         let until = until.into();
-        Stream::lazy(move || inner.changes(after, until))
+        Stream::lazy(move || inner.revisions(after, until))
     }
 
     /// Returns records as they are committed, after `after`. With `None`, it starts with the next commit

@@ -25,7 +25,7 @@
 //! while let Some(record) = records.next().await {
 //!     println!("{}", record?.to_json());
 //! }
-//! assert_eq!(news.next().await.unwrap()?.record.key, "e-1");
+//! assert_eq!(news.next().await.unwrap()?.record().unwrap().key, "e-1");
 //! db.close().await
 //! # }).unwrap();
 //! ```
@@ -356,6 +356,18 @@ impl Db {
         let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
         Stream::lazy(move || run_blocking(|| blocking_db.changes(&prefix, after.as_deref())))
+    }
+
+    /// [`Db::changes`] with all options ([`crate::Db::changes_with`]).
+    pub fn changes_with(&self, query: crate::FeedQuery) -> Stream<Event> {
+        let blocking_db = self.0.clone();
+        Stream::lazy(move || run_blocking(|| blocking_db.changes_with(&query)))
+    }
+
+    /// [`Db::watch`] with all options ([`crate::Db::watch_with`]).
+    pub async fn watch_with(&self, query: crate::FeedQuery) -> Result<Watch> {
+        let blocking_db = self.0.clone();
+        offload_resumable(move || blocking_db.watch_with(&query)).await.map(Watch::from)
     }
 
     /// Returns the changes of these collections as they are committed. Without `after`, it starts with the next commit

@@ -34,7 +34,7 @@ impl StreamItem for Record {
 
 impl StreamItem for Event {
     fn size_bytes(&self) -> usize {
-        self.record.document.len_bytes()
+        self.item.size_bytes()
     }
 }
 

@@ -178,7 +178,10 @@ fn feeds_wait_without_threads() {
     assert!(fixture.thread_count() < 2 * CORE_THREADS, "{}", fixture.thread_count());
     fixture.notes.put("a", doc! {}, None).unwrap();
     for (_, feed) in &feeds {
-        assert_eq!(feed.recv_timeout(wait::TIMEOUT).unwrap().unwrap()[0].record.key, "a");
+        assert_eq!(
+            feed.recv_timeout(wait::TIMEOUT).unwrap().unwrap()[0].record().unwrap().key,
+            "a"
+        );
     }
 }
 

@@ -14,6 +14,8 @@ use std::sync::Arc;
 
 use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
 use crate::api::engine::{Engine, Records};
+use crate::api::engine::{Events, read_changes};
+use crate::api::feed::FeedQuery;
 use crate::api::find::{Find, FindQuery, IntoFilter};
 use crate::api::operation::aggregation::AggregateRecords;
 use crate::api::operation::{self, Operation, OperationControl};
@@ -289,7 +291,7 @@ impl Collection {
         Ok(group_list.groups)
     }
 
-    /// Returns all revisions of all records in sequence order, after `after` (exclusive) and up to `until`
+    /// Returns the records and removals in sequence order, after `after` (exclusive) and up to `until`
     /// (inclusive). The result ends at the present. Each bound is a [`LogBound`], a
     /// [`LogPosition`](crate::LogPosition) or `None`.
     ///
@@ -299,12 +301,34 @@ impl Collection {
         &self,
         after: impl Into<LogBound>,
         until: impl Into<LogBound>,
-    ) -> Result<Records> {
-        self.engine.changes(&self.name, LogSpan { after: after.into(), until: until.into() })
+    ) -> Result<Events> {
+        read_changes(&*self.engine, &FeedQuery::collection(&self.name).after(after).until(until))
     }
 
-    /// Returns records as they are committed, without an end. It starts after `after`, or with the next
-    /// commit if that is `None`. Errors are those of [`Collection::changes`].
+    /// [`Collection::changes`] for the records that match `filter`.
+    pub fn changes_matching(
+        &self,
+        after: impl Into<LogBound>,
+        until: impl Into<LogBound>,
+        filter: impl IntoFilter,
+    ) -> Result<Events> {
+        let query = FeedQuery::collection(&self.name).after(after).until(until).filter(filter)?;
+        read_changes(&*self.engine, &query)
+    }
+
+    /// Like [`Collection::changes`], but returns only the records, with all their revisions. So it suits an export, and not a
+    /// copy that must learn of erasures.
+    pub fn revisions(
+        &self,
+        after: impl Into<LogBound>,
+        until: impl Into<LogBound>,
+    ) -> Result<Records> {
+        self.engine.revisions(&self.name, LogSpan { after: after.into(), until: until.into() })
+    }
+
+    /// Returns records and removals as they are committed, without an end. It starts after `after`, or with the next
+    /// commit if that is `None`. So a consumer that has no cursor yet passes [`LogBound::START`]. Errors are those of
+    /// [`Collection::changes`].
     ///
     /// ```
     /// # let dir = tempfile::tempdir().unwrap();
@@ -314,11 +338,11 @@ impl Collection {
     /// let mut news = events.watch(None)?;
     /// events.insert(("e-1", blockdb::doc! { "user": "u1" }))?;
     /// let event = news.next_within(Duration::from_secs(5))?.expect("it was just committed");
-    /// assert_eq!(event.record.key, "e-1");
+    /// assert_eq!(event.record().expect("it is no removal").key, "e-1");
     /// # Ok::<(), blockdb::Error>(())
     /// ```
     pub fn watch(&self, after: impl Into<LogBound>) -> Result<Watch> {
-        Ok(Watch::new(self.engine.watch(&self.name, after.into(), None)?))
+        Watch::begin(&*self.engine, &FeedQuery::collection(&self.name).after(after))
     }
 
     /// [`Collection::watch`] for the records that match `filter`.
@@ -327,7 +351,6 @@ impl Collection {
         after: impl Into<LogBound>,
         filter: impl IntoFilter,
     ) -> Result<Watch> {
-        let filter = filter.into_filter()?;
-        Ok(Watch::new(self.engine.watch(&self.name, after.into(), Some(&filter))?))
+        Watch::begin(&*self.engine, &FeedQuery::collection(&self.name).after(after).filter(filter)?)
     }
 }

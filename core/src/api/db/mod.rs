@@ -10,13 +10,16 @@ use std::sync::Arc;
 
 use crate::access::{AccessRequest, AccessResult};
 use crate::api::collection::Collection;
+use crate::api::engine::read_changes;
 use crate::api::engine::{CollectionInfos, Engine, Events};
+use crate::api::feed::FeedQuery;
 use crate::api::info::CollectionInfo;
 use crate::api::operation::access::ManageAccess;
 use crate::api::operation::collections::DropCollection;
 use crate::api::operation::database::{GetDatabaseStats, VerifierKey};
 use crate::api::operation::encryption::{EncryptDatabase, GetEncryptionStatus, RotateMasterKey};
 use crate::api::operation::{self, Operation, OperationControl};
+use crate::api::position::LogBound;
 use crate::api::trust::Trust;
 use crate::api::watch::Watch;
 use crate::backup::BackupReport;
@@ -99,7 +102,7 @@ impl Db {
         Ok(response.into())
     }
 
-    /// Returns all changes up to the present of the collections whose names begin with `prefix`, in commit
+    /// Returns the records and removals up to the present of the collections whose names begin with `prefix`, in commit
     /// order. With `after`, the result starts after the event that has this cursor. A time such as
     /// `2026-01-31T12:00:00Z` is also a valid cursor. The result then starts after everything committed up to
     /// that time.
@@ -117,13 +120,23 @@ impl Db {
     /// # Ok::<(), blockdb::Error>(())
     /// ```
     pub fn changes(&self, prefix: &str, after: Option<&str>) -> Result<Events> {
-        self.engine.changes_of(prefix, after)
+        self.changes_with(&FeedQuery::prefix(prefix).after(LogBound::parse_optional(after)?))
     }
 
     /// Like [`Db::changes`], but without an end: it waits for new commits. Without `after` it starts with
-    /// the next commit. Collections created later are included.
+    /// the next commit, so a consumer that has no cursor yet passes `"start"`. Collections created later are included.
     pub fn watch(&self, prefix: &str, after: Option<&str>) -> Result<Watch> {
-        Ok(Watch::new(self.engine.watch_of(prefix, after)?))
+        self.watch_with(&FeedQuery::prefix(prefix).after(LogBound::parse_watch_start(after)?))
+    }
+
+    /// [`Db::changes`] or [`Collection::changes`] with all options.
+    pub fn changes_with(&self, query: &FeedQuery) -> Result<Events> {
+        read_changes(&*self.engine, query)
+    }
+
+    /// [`Db::watch`] or [`Collection::watch`] with all options.
+    pub fn watch_with(&self, query: &FeedQuery) -> Result<Watch> {
+        Watch::begin(&*self.engine, query)
     }
 
     /// Writes a backup into the folder `dir` while the database is in use. If `dir` already has a backup of

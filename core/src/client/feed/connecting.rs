@@ -1,11 +1,14 @@
 //! Opens the stream of a feed: within the timeout of a call when the feed begins, and without a limit after an outage.
+//!
+//! A proxy can keep a dead stream open, reset it, or respond by itself. So once a feed has begun, only the messages and
+//! errors of BlockDB count.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb_proto::v1;
-use tokio::time::{Instant, sleep, timeout_at};
-use tonic::Streaming;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::{Status, Streaming};
 
 use crate::client::routes::CallDestination;
 use crate::client::status::{error_from_grpc_status, is_server_error};
@@ -23,9 +26,35 @@ const REOPEN_DELAY: Duration = Duration::from_millis(100);
 const OUTAGE_BACKOFF: Backoff = Backoff::new(RETRY_DELAY_MIN, Duration::from_millis(500));
 /// The lowest time limit of one such attempt. A node responds within 8 seconds, also if its cluster elects no leader.
 const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+/// A live feed without a message for this time has missed two heartbeats.
+const SILENCE_MAX: Duration = Duration::from_secs(40);
 
 /// The stream of a feed, and its next message. The message is `None` at the end of the stream.
 pub type StreamAndMessage = (Streaming<v1::Events>, Option<v1::Events>);
+
+/// Waits for the next message.
+pub async fn next_message(
+    mut stream: Streaming<v1::Events>,
+    is_live: bool,
+) -> Result<StreamAndMessage> {
+    let silence_error = |_| {
+        let detail = format!("the server has sent no heartbeat for {} s", SILENCE_MAX.as_secs());
+        Error::new(Code::Unavailable, detail)
+    };
+    let message = match is_live {
+        true => timeout(SILENCE_MAX, stream.message()).await.map_err(silence_error)?,
+        false => stream.message().await,
+    };
+    Ok((stream, message.map_err(|status| error_from_grpc_status(&temporary_unless_own(status)))?))
+}
+
+/// Turns a status that BlockDB has not sent into one of an outage.
+fn temporary_unless_own(status: Status) -> Status {
+    if is_server_error(&status) || is_transient(&error_from_grpc_status(&status)) {
+        return status;
+    }
+    Status::unavailable(error_from_grpc_status(&status).detail())
+}
 
 /// Connects, and waits for the first message. For a live feed, the server sends it immediately. After that, no event
 /// is missed. If it ends the feed instead, because it is stopping, another server or the next one at this address
@@ -38,7 +67,15 @@ pub async fn open_stream(
 ) -> Result<StreamAndMessage> {
     let destination = CallDestination::any_node(transport.is_balancing_reads());
     loop {
-        let send = grpc_call_fn!(feed, request.clone());
+        let call = grpc_call_fn!(feed, request.clone());
+        let classify = move |status| match retry {
+            RetryPolicy::Never => temporary_unless_own(status),
+            _ => status,
+        };
+        let send = move |client| {
+            let response = call(client);
+            async move { response.await.map_err(classify) }
+        };
         let mut stream = transport.call(deadline, retry, &destination, send).await?;
         let first_message = match request.follow {
             true => timeout_at(deadline, stream.message())
@@ -52,7 +89,7 @@ pub async fn open_stream(
             Err(status) if !request.follow && is_server_error(&status) => {
                 return Err(error_from_grpc_status(&status));
             }
-            Err(status) => error_from_grpc_status(&status),
+            Err(status) => error_from_grpc_status(&classify(status)),
         };
         let is_retryable = retry == RetryPolicy::Idempotent
             && is_transient(&error)

@@ -6,8 +6,6 @@ pub(crate) mod snapshot;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
 
 use crate::archive::ArchiveSettings;
 use crate::collection::CollectionId;
@@ -43,22 +41,6 @@ pub struct DatabaseStatus {
     pub is_catalog_only: bool,
     /// Whether it is group 0 of a cluster with further groups.
     pub has_groups: bool,
-}
-
-/// Counts the commits of a database. It does not keep the database open.
-#[derive(Clone, Debug)]
-pub struct CommitSignal(Arc<ShardEnv>);
-
-impl CommitSignal {
-    /// Returns a number that changes with each commit.
-    pub fn version(&self) -> u64 {
-        self.0.state_published_signal.count()
-    }
-
-    /// Waits until the number differs from `seen_version`, or until `timeout` has passed.
-    pub fn wait(&self, seen_version: u64, timeout: Duration) {
-        self.0.state_published_signal.wait(seen_version, Some(timeout));
-    }
 }
 
 impl Database {
@@ -124,11 +106,6 @@ impl Database {
         let state = self.shard.snapshot();
         let views = state.ids_by_name.values().filter_map(|id| state.collections.get(id));
         views.map(CollectionSnapshot::from_view).collect()
-    }
-
-    /// Returns the signal of its commits.
-    pub fn commit_signal(&self) -> CommitSignal {
-        CommitSignal(self.shard.env.clone())
     }
 
     /// Changes the size of the block cache.

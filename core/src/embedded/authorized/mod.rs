@@ -16,6 +16,7 @@ use crate::api::engine::{
     ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, RecordVisitor, Records,
     TransactionSession,
 };
+use crate::api::feed::{FeedQuery, FeedScope};
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::operation::{OperationExecution, OperationResponse};
 use crate::api::operation_list::{OperationList, OperationResults};
@@ -29,7 +30,7 @@ use crate::api::transaction::{CommitInfo, WrittenInfo};
 use crate::api::trust::Trust;
 use crate::backup::BackupReport;
 use crate::database::Database;
-use crate::document::{Document, Object};
+use crate::document::Document;
 use crate::error::{BulkStop, Code, Error, Result};
 use crate::shard::entry::idempotency::request_id_reused_error;
 use crate::shard::read::KeyRange;
@@ -207,26 +208,38 @@ impl Engine for AuthorizedEngine {
         Ok(commit)
     }
 
-    fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
-        self.guard.check("changes", required_permission!(Database, "changes"), None)?;
+    fn changes(&self, query: &FeedQuery) -> Result<Events> {
+        let scope = match &query.scope {
+            FeedScope::Collection(name) => {
+                check!(self, "changes", name);
+                return self.engine.changes(query);
+            }
+            FeedScope::Prefix(prefix) => {
+                self.guard.check("changes", required_permission!(Database, "changes"), None)?;
+                feed::permitted_scope(&self.guard, "changes", prefix)?
+            }
+        };
         let principal = self.guard.current_principal()?;
-        let narrowed_prefix = principal.narrowest_permitted_prefix(Permission::Follow, prefix);
-        self.guard.check_prefix_read("changes", &narrowed_prefix)?;
-        let events = self.engine.changes_of(&narrowed_prefix, cursor)?;
+        let events = self.engine.changes(&FeedQuery { scope, ..query.clone() })?;
         Ok(Box::new(events.filter(move |event| match event {
-            Ok(event) => principal.has_permission(Permission::Follow, &event.record.collection),
+            Ok(event) => principal.has_permission(Permission::Follow, event.item.collection()),
             Err(_) => true,
         })))
     }
 
-    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>> {
-        self.guard.check("watch", required_permission!(Database, "watch"), None)?;
-        let narrowed_prefix =
-            self.guard.current_principal()?.narrowest_permitted_prefix(Permission::Follow, prefix);
-        self.guard.check_prefix_read("watch", &narrowed_prefix)?;
-        let feed = self.engine.watch_of(&narrowed_prefix, cursor)?;
+    fn watch(&self, query: &FeedQuery) -> Result<Box<dyn ChangeFeed>> {
+        let scope = match &query.scope {
+            FeedScope::Collection(name) => {
+                check!(self, "watch", name);
+                query.scope.clone()
+            }
+            FeedScope::Prefix(prefix) => {
+                self.guard.check("watch", required_permission!(Database, "watch"), None)?;
+                feed::permitted_scope(&self.guard, "watch", prefix)?
+            }
+        };
         Ok(Box::new(AuthorizedFeed {
-            feed,
+            feed: self.engine.watch(&FeedQuery { scope, ..query.clone() })?,
             guard: self.guard.clone(),
             database: self.database.clone(),
         }))
@@ -377,24 +390,9 @@ impl Engine for AuthorizedEngine {
         self.engine.count(name, query)
     }
 
-    fn changes(&self, name: &str, span: LogSpan) -> Result<Records> {
+    fn revisions(&self, name: &str, span: LogSpan) -> Result<Records> {
         check!(self, "changes", name);
-        self.engine.changes(name, span)
-    }
-
-    fn watch(
-        &self,
-        name: &str,
-        after: LogBound,
-        filter: Option<&Object>,
-    ) -> Result<Box<dyn ChangeFeed>> {
-        check!(self, "watch", name);
-        let feed = self.engine.watch(name, after, filter)?;
-        Ok(Box::new(AuthorizedFeed {
-            feed,
-            guard: self.guard.clone(),
-            database: self.database.clone(),
-        }))
+        self.engine.revisions(name, span)
     }
 
     fn get_verified(&self, name: &str, key: &str, trust: &Trust) -> Result<Record> {

@@ -150,9 +150,13 @@ impl Life {
         assert_eq!(numbers(histories.map(Ok)), all, "history");
         assert_eq!(numbers(found().all_revisions(true).iter().unwrap()), all, "all revisions");
         assert_eq!(found().all_revisions(true).count().unwrap(), all.len() as u64);
-        assert_eq!(numbers(events.changes(LogBound::Open, LogBound::Open).unwrap()), all);
+        assert_eq!(numbers(events.revisions(LogBound::Open, LogBound::Open).unwrap()), all);
         let feed = db.changes("events", None).unwrap();
-        assert_eq!(numbers(feed.map(|event| event.map(|it| it.record))), all, "feed");
+        assert_eq!(
+            numbers(feed.map(|event| event.map(|it| it.into_record().unwrap()))),
+            all,
+            "feed"
+        );
 
         let transaction =
             db.begin(TransactionOptions { read_only: true, ..Default::default() }).unwrap();

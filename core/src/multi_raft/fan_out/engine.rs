@@ -18,6 +18,7 @@ use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
 use crate::api::engine::{
     ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, Records, TransactionSession,
 };
+use crate::api::feed::{FeedQuery, FeedScope};
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::operation::collections::CreateCollection;
 use crate::api::operation::database::{GetDatabaseStats, VerifyDatabase};
@@ -36,7 +37,7 @@ use crate::api::transaction::{CommitInfo, Transaction};
 use crate::api::trust::Trust;
 use crate::backup::BackupReport;
 use crate::database::Database;
-use crate::document::{Document, Object};
+use crate::document::Document;
 use crate::erasure::expire::ExpiryReport;
 use crate::error::{Code, Error, Result};
 use crate::limits::REQUEST_RESULT_SECONDS_MAX;
@@ -269,12 +270,22 @@ impl Engine for ClusterEngine {
             .gather_from_groups(&self.router, None)
     }
 
-    fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
-        PrefixFeed::new(&self.router, prefix).changes(cursor)
+    fn changes(&self, query: &FeedQuery) -> Result<Events> {
+        match &query.scope {
+            FeedScope::Collection(name) => misdirected_error(name),
+            FeedScope::Prefix(prefix) => {
+                PrefixFeed::new(&self.router, prefix, query)?.changes(query)
+            }
+        }
     }
 
-    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>> {
-        PrefixFeed::new(&self.router, prefix).watch(cursor)
+    fn watch(&self, query: &FeedQuery) -> Result<Box<dyn ChangeFeed>> {
+        match &query.scope {
+            FeedScope::Collection(name) => misdirected_error(name),
+            FeedScope::Prefix(prefix) => {
+                PrefixFeed::new(&self.router, prefix, query)?.watch(query.after)
+            }
+        }
     }
 
     fn backup(&self, dir: &Path) -> Result<BackupReport> {
@@ -328,8 +339,7 @@ impl Engine for ClusterEngine {
         fn page(&FindQuery, u64, Option<&str>) -> Page;
         fn explain(&FindQuery) -> Explain;
         fn count(Option<&FindQuery>) -> u64;
-        fn changes(LogSpan) -> Records;
-        fn watch(LogBound, Option<&Object>) -> Box<dyn ChangeFeed>;
+        fn revisions(LogSpan) -> Records;
         fn get_verified(&str, &Trust) -> Record;
         fn scan_verified(Option<u64>, Option<u64>, &Arc<Trust>) -> Records;
     }

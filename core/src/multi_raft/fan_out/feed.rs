@@ -15,19 +15,24 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::engine::{self, ChangeFeed};
+use crate::api::engine::{self, ChangeFeed, FeedProgress};
+use crate::api::feed::{Event, FeedItem, FeedQuery, Removal, RemovalKind};
 use crate::api::feed_position::FeedPosition;
-use crate::api::position::{Event, LogBound, LogPosition};
+use crate::api::position::{LogBound, LogPosition};
 use crate::api::record::Record;
 use crate::api::watch::Stopper;
 use crate::collection::name::is_reserved_name;
-use crate::document::Timestamp;
-use crate::embedded::{change_feed, log_positions};
-use crate::error::{Code, Reason, Result};
+use crate::disk::fields::{BinaryField, impl_binary_field};
+use crate::document::{Document, Timestamp};
+use crate::embedded::change_feed::{self, PlacedItem};
+use crate::embedded::log_positions;
+use crate::error::{Code, Error, Reason, Result};
 use crate::multi_raft::rpc::calls::{
     CallContext, GroupCall, RESPONSE_PAGE_BYTES, define_rpc_messages,
 };
 use crate::multi_raft::rpc::router::{GroupRouter, LEADER_WAIT_TIMEOUT};
+use crate::query::Filter;
+use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::placement::transfer::{advance_commit_time, clock_ahead_warning};
 use crate::shard::state::directory::ShardDirectory;
 
@@ -38,9 +43,10 @@ define_rpc_messages! {
     /// Returns the time of the newest entry. If `waits_for_prepared` is set, this includes all parts of acknowledged
     /// transactions.
     struct GetLastCommitTimeCall as "LastTime" { waits_for_prepared: bool, }
-    /// Lets no later commit have a time up to `until_us`. Returns the first events after `after` up to this time, and
-    /// whether there are more.
-    struct FetchEventsCall as "Events" { prefix: String, after: FeedPosition, until_us: i64, }
+    /// Lets no later commit have a time up to `until_us`. Returns the first items after `after` up to this time.
+    struct FetchItemsCall as "Items" { prefix: String, filter: Option<Document>, after: FeedPosition, until_us: i64, }
+    /// The same in a cluster with nodes of 0.3, which know no removals. Returns the records, and whether there are more.
+    struct FetchRecordsCall as "Events" { prefix: String, after: FeedPosition, until_us: i64, }
     /// Returns the feed position of a cursor if it belongs to a collection of this group.
     struct ResolveCursorCall as "CheckCursor" { cursor: String, }
 }
@@ -59,35 +65,80 @@ impl GroupCall for GetLastCommitTimeCall {
     }
 }
 
-/// Some events of a group, and whether it has more.
-type EventPage = (Vec<(FeedPosition, Record)>, bool);
+/// The first items of a group.
+#[derive(Debug, Default)]
+pub struct ItemPage {
+    records: Vec<(FeedPosition, Record)>,
+    removals: Vec<(FeedPosition, Removal)>,
+    /// The last position that was read, if the group has later items.
+    incomplete_after: Option<FeedPosition>,
+}
 
-impl GroupCall for FetchEventsCall {
-    type Reply = EventPage;
+impl_binary_field! {
+    ItemPage { records, removals, incomplete_after }
+    Removal { kind, collection, timestamp, actor, positions, gone_keys }
+}
 
-    fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
+impl BinaryField for RemovalKind {
+    fn encode_to(&self, out: &mut Vec<u8>) {
+        self.as_str().to_owned().encode_to(out);
+    }
+
+    fn decode_from(input: &mut &[u8]) -> Option<Self> {
+        RemovalKind::parse(&String::decode_from(input)?)
+    }
+}
+
+impl GroupCall for FetchItemsCall {
+    type Reply = ItemPage;
+
+    fn handle(&self, context: &CallContext<'_>) -> Result<ItemPage> {
         // A deposed leader has all commits up to this time, but not the collections that have arrived since.
         context.linearizable_read(|| self.read_page(context))
     }
 }
 
-impl FetchEventsCall {
-    fn read_page(&self, context: &CallContext<'_>) -> Result<EventPage> {
+impl FetchItemsCall {
+    fn read_page(&self, context: &CallContext<'_>) -> Result<ItemPage> {
         advance_commit_time(context.shard(), self.until_us)?;
-        let mut events = Vec::new();
+        let filter =
+            self.filter.as_ref().map(|it| Filter::parse(&it.try_to_object()?)).transpose()?;
+        let mut page = ItemPage::default();
         let mut bytes = 0;
-        for event in change_feed::events_after(context.shard(), &self.prefix, self.after)? {
-            let (position, record) = event?;
+        for placed in change_feed::items_after(context.shard(), &self.prefix, filter, self.after)? {
+            let PlacedItem { position, item, is_match } = placed?;
             if position.time_us > self.until_us {
                 break;
             }
-            if bytes >= RESPONSE_PAGE_BYTES {
-                return Ok((events, true));
+            bytes += 128 + item.size_bytes();
+            match item {
+                FeedItem::Record(record) => {
+                    page.records.extend(is_match.then_some((position, record)))
+                }
+                FeedItem::Removal(removal) => page.removals.push((position, removal)),
             }
-            bytes += 128 + record.key.len() + record.document.len_bytes();
-            events.push((position, record));
+            if bytes >= RESPONSE_PAGE_BYTES {
+                page.incomplete_after = Some(position);
+                break;
+            }
         }
-        Ok((events, false))
+        Ok(page)
+    }
+}
+
+impl GroupCall for FetchRecordsCall {
+    type Reply = (Vec<(FeedPosition, Record)>, bool);
+
+    fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
+        let FetchRecordsCall { prefix, after, until_us } = self.clone();
+        let mut call = FetchItemsCall { prefix, filter: None, after, until_us };
+        loop {
+            let page = call.handle(context)?;
+            match page.incomplete_after {
+                Some(position) if page.records.is_empty() => call.after = position,
+                end => return Ok((page.records, end.is_some())),
+            }
+        }
     }
 }
 
@@ -99,7 +150,7 @@ impl GroupCall for ResolveCursorCall {
             log_positions::resolve_cursor(
                 context.database(),
                 &context.shard().snapshot(),
-                &self.cursor,
+                LogBound::parse(&self.cursor)?,
             )
         })
     }
@@ -133,62 +184,59 @@ impl GroupRouter {
 pub struct PrefixFeed {
     router: Arc<GroupRouter>,
     prefix: String,
+    filter: Option<Document>,
     /// All events up to this position were fetched.
     fetched_until: FeedPosition,
     /// Fetched events that were not returned yet.
-    buffered: VecDeque<Event>,
+    buffered: VecDeque<PlacedItem>,
     /// The end of the current round.
     round_end_us: i64,
     stopper: Stopper,
 }
 
 impl PrefixFeed {
-    /// A feed from the beginning.
-    pub fn new(router: &Arc<GroupRouter>, prefix: &str) -> Self {
-        let fetched_until = FeedPosition::at_time(i64::MIN);
-        let router = router.clone();
-        let prefix = prefix.to_owned();
-        let stopper = Stopper::new(|| {});
-        PrefixFeed {
-            router,
-            prefix,
-            fetched_until,
+    /// A feed from the beginning, with the filter of `query`.
+    pub(super) fn new(router: &Arc<GroupRouter>, prefix: &str, query: &FeedQuery) -> Result<Self> {
+        query.filter.as_ref().map(Filter::parse).transpose()?;
+        Ok(PrefixFeed {
+            router: router.clone(),
+            prefix: prefix.to_owned(),
+            filter: query.filter.as_ref().map(Document::from_value).transpose()?,
+            fetched_until: FeedPosition::at_time(i64::MIN),
             buffered: VecDeque::new(),
             round_end_us: i64::MIN,
-            stopper,
-        }
-    }
-
-    /// Returns a time between the earlier and the later commits to its collections.
-    pub fn establish_time_barrier(&self) -> Result<Timestamp> {
-        self.router.with_stable_placements(|directory| {
-            let until_us = self.last_commit_time_us(directory, true)?;
-            self.fetch_pages(directory, FeedPosition::at_time(until_us), until_us)?;
-            Ok(Timestamp::from_micros(until_us))
+            stopper: Stopper::new(|| {}),
         })
     }
 
-    /// Returns the changes up to the present, from the beginning or after `cursor`.
-    pub(super) fn changes(mut self, cursor: Option<&str>) -> Result<engine::Events> {
-        self.fetched_until =
-            cursor.map_or(Ok(self.fetched_until), |cursor| self.resolve_cursor(cursor))?;
-        let until_us = self
+    /// Returns a position between the earlier and the later commits to its collections.
+    fn establish_time_barrier(&self) -> Result<FeedPosition> {
+        self.router.with_stable_placements(|directory| {
+            let now = FeedPosition::at_time(self.last_commit_time_us(directory, true)?);
+            self.fetch_pages(directory, now, now.time_us).map(|_| now)
+        })
+    }
+
+    /// Returns the changes in the range of `query` up to the present.
+    pub(super) fn changes(mut self, query: &FeedQuery) -> Result<engine::Events> {
+        self.fetched_until = self.resolve_cursor(query.after)?.unwrap_or(self.fetched_until);
+        let now_us = self
             .router
             .with_stable_placements(|directory| self.last_commit_time_us(directory, true))?;
+        let until = self.resolve_cursor(query.until)?.unwrap_or(FeedPosition::at_time(now_us));
         let mut feed = Some(self);
         Ok(Box::new(std::iter::from_fn(move || {
-            let next = feed.as_mut()?.next_until(until_us).transpose();
+            let next = feed.as_mut()?.next_until(until.time_us.min(now_us));
+            let next = next.map(|it| it.filter(|it| it.position <= until)).transpose();
             feed.take_if(|_| !matches!(next, Some(Ok(_))));
-            next
+            Some(next?.map(PlacedItem::into_event))
         })))
     }
 
     /// Follows the changes after `cursor`, or from the next commit.
-    pub(super) fn watch(mut self, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>> {
-        self.fetched_until = match cursor {
-            Some(cursor) => self.resolve_cursor(cursor)?,
-            None => FeedPosition::at_time(self.establish_time_barrier()?.micros()),
-        };
+    pub(super) fn watch(mut self, cursor: LogBound) -> Result<Box<dyn ChangeFeed>> {
+        self.fetched_until =
+            self.resolve_cursor(cursor)?.map_or_else(|| self.establish_time_barrier(), Ok)?;
         Ok(Box::new(self))
     }
 
@@ -197,10 +245,26 @@ impl PrefixFeed {
         directory: &ShardDirectory,
         after: FeedPosition,
         until_us: i64,
-    ) -> Result<Vec<EventPage>> {
-        let call = FetchEventsCall { prefix: self.prefix.clone(), after, until_us };
-        let pages =
-            self.router.broadcast_to_leaders(&groups_with_prefix(directory, &self.prefix), &call);
+    ) -> Result<Vec<ItemPage>> {
+        let (prefix, filter) = (self.prefix.clone(), self.filter.clone());
+        let groups = groups_with_prefix(directory, &prefix);
+        let levels = &self.router.group_zero_database.shard.env.feature_levels;
+        let pages = if levels.all_nodes_support(FeatureLevel::FOLLOWING_BACKUPS) {
+            self.router
+                .broadcast_to_leaders(&groups, &FetchItemsCall { prefix, filter, after, until_us })
+        } else if filter.is_some() {
+            let detail = "a feed of several groups takes a filter when all nodes are upgraded";
+            Err(Error::new(Code::Unavailable, detail))
+        } else {
+            let to_page = |(records, has_more): (Vec<(FeedPosition, Record)>, bool)| ItemPage {
+                incomplete_after: records.last().filter(|_| has_more).map(|it| it.0),
+                records,
+                removals: Vec::new(),
+            };
+            let call = FetchRecordsCall { prefix, after, until_us };
+            let pages = self.router.broadcast_to_leaders(&groups, &call);
+            pages.map(|pages| pages.into_iter().map(to_page).collect())
+        };
         // Consumers take `precondition_failed` for an invalid cursor.
         pages.map_err(|error| match error.reason() {
             Some(Reason::TimeAhead) => error.with_code(Code::Unavailable),
@@ -220,10 +284,18 @@ impl PrefixFeed {
         Ok(times?.into_iter().max().unwrap_or(i64::MIN))
     }
 
-    fn resolve_cursor(&self, cursor: &str) -> Result<FeedPosition> {
-        if let LogBound::Place(LogPosition::Time(time)) = LogBound::parse(cursor)? {
-            return Ok(FeedPosition::at_time(time.micros()));
+    /// Returns `None` for [`LogBound::Open`].
+    fn resolve_cursor(&self, cursor: LogBound) -> Result<Option<FeedPosition>> {
+        match cursor {
+            LogBound::Open => Ok(None),
+            LogBound::Place(LogPosition::Time(time)) => {
+                Ok(Some(FeedPosition::at_time(time.micros())))
+            }
+            cursor => self.resolve_in_groups(&cursor.to_string()).map(Some),
         }
+    }
+
+    fn resolve_in_groups(&self, cursor: &str) -> Result<FeedPosition> {
         self.router.with_stable_placements(|directory| {
             let groups = directory.bootstrapped_groups().into_iter();
             let calls =
@@ -237,24 +309,26 @@ impl PrefixFeed {
         })
     }
 
-    /// Returns the next event with a time up to `until_us`.
-    fn next_until(&mut self, until_us: i64) -> Result<Option<Event>> {
+    /// Returns the next item with a time up to `until_us`.
+    fn next_until(&mut self, until_us: i64) -> Result<Option<PlacedItem>> {
         while self.buffered.is_empty() && self.fetched_until < FeedPosition::at_time(until_us) {
             let pages = self
                 .router
                 .with_stable_placements(|it| self.fetch_pages(it, self.fetched_until, until_us))?;
-            // Events after the last one of an incomplete part are fetched again.
-            let incomplete = pages.iter().filter(|(_, has_more)| *has_more);
-            let complete_until = incomplete.filter_map(|(events, _)| Some(events.last()?.0)).min();
+            // Items after the end of an incomplete page are fetched again.
+            let complete_until = pages.iter().filter_map(|page| page.incomplete_after).min();
             self.fetched_until = complete_until.unwrap_or(FeedPosition::at_time(until_us));
-            let events = pages.into_iter().flat_map(|(events, _)| events);
-            let events: BTreeMap<FeedPosition, Record> =
-                events.filter(|(position, _)| *position <= self.fetched_until).collect();
-            self.buffered.extend(
-                events
-                    .into_iter()
-                    .map(|(position, record)| Event { record, cursor: position.encode() }),
-            );
+            let mut items = BTreeMap::new();
+            for ItemPage { records, removals, .. } in pages {
+                items.extend(records.into_iter().map(|(at, it)| (at, FeedItem::Record(it))));
+                items.extend(removals.into_iter().map(|(at, it)| (at, FeedItem::Removal(it))));
+            }
+            let complete = items.into_iter().take_while(|(at, _)| *at <= self.fetched_until);
+            self.buffered.extend(complete.map(|(position, item)| PlacedItem {
+                position,
+                item,
+                is_match: true,
+            }));
         }
         Ok(self.buffered.pop_front())
     }
@@ -265,8 +339,8 @@ impl ChangeFeed for PrefixFeed {
         let deadline_us = self.router.deadline_after(timeout);
         let mut has_polled = false;
         while !self.stopper.is_stopped() {
-            if let Some(event) = self.next_until(self.round_end_us)? {
-                return Ok(Some(event));
+            if let Some(item) = self.next_until(self.round_end_us)? {
+                return Ok(Some(item.into_event()));
             }
             if has_polled {
                 let remaining =
@@ -282,6 +356,16 @@ impl ChangeFeed for PrefixFeed {
             has_polled = true;
         }
         Ok(None)
+    }
+
+    fn take_progress(&mut self) -> Option<FeedProgress> {
+        let is_after_round = self.fetched_until == FeedPosition::at_time(self.round_end_us);
+        (self.filter.is_some() && is_after_round && self.buffered.is_empty()).then(|| {
+            FeedProgress {
+                cursor: Timestamp::from_micros(self.round_end_us).to_string(),
+                collection: None,
+            }
+        })
     }
 
     fn start_cursor(&self) -> Option<String> {

@@ -190,7 +190,7 @@ impl GroupRouter {
             backup { SealForBackupCall GetSegmentReferenceCall }
             branch_calls { BranchWriteCall BranchReadCall BranchSearchCall BranchCountCall NextPageCall SetJournalsCall CheckBranchCall PrepareBranchCall ConfirmReadsCall CommitBranchCall RollbackBranchCall HeartbeatCall }
             consistent_snapshot { HoldCommitsCall BeginSnapshotReadCall ReleaseHoldCall }
-            feed { GetLastCommitTimeCall FetchEventsCall ResolveCursorCall }
+            feed { GetLastCommitTimeCall FetchRecordsCall FetchItemsCall ResolveCursorCall }
             scatter_gather { PerformOperationCall ListCollectionsCall HasLogCall GetRecordCall }
             healing { AnnounceMaintenanceCall IsFullReplicaCall }
             loss_assessment { ExamineSurvivorCall }

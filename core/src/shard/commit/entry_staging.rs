@@ -105,6 +105,8 @@ pub(in crate::shard) struct StagedGroup {
     pub time_us: i64,
     /// Time of the newest staged or applied entry.
     pub last_time_us: i64,
+    /// No staged or applied record is newer than this.
+    pub last_commit_us: i64,
     /// State of two-phase commit after the staged steps.
     pub two_phase: Arc<TwoPhaseState>,
     /// Requests whose transactions over several shards the group commits.
@@ -118,7 +120,7 @@ pub(in crate::shard) struct StagedGroup {
 }
 
 impl StagedGroup {
-    /// Creates an empty group that follows the applied state. Its records get the time `time_us`.
+    /// Creates an empty group that follows the applied state. Its first records get the time `time_us`.
     pub fn new(commit_state: &CommitState, work_count: usize, time_us: i64) -> Self {
         StagedGroup {
             entries: Vec::with_capacity(work_count + 1),
@@ -128,6 +130,7 @@ impl StagedGroup {
             next_index: commit_state.state.applied_index + 1,
             time_us,
             last_time_us: commit_state.state.last_time_us,
+            last_commit_us: commit_state.state.last_time_us,
             two_phase: commit_state.state.two_phase.clone(),
             claimed_requests: Vec::new(),
             needs_sync: false,
@@ -263,6 +266,8 @@ impl Shard {
         staged_group: &mut StagedGroup,
         work: CommitWork,
     ) -> Result<Result<CommitOutcome>> {
+        // Each commit gets a time of its own, by which a feed keeps its records together.
+        staged_group.time_us = staged_group.time_us.max(staged_group.last_commit_us + 1);
         match work {
             CommitWork::Write(proposal) => {
                 match self.check_proposal(commit_state, staged_group, &proposal) {
@@ -408,6 +413,7 @@ impl Shard {
             &batch.payload,
         )?;
         staged_group.advance_time(time_us);
+        staged_group.last_commit_us = staged_group.last_commit_us.max(time_us);
         staged_group.has_erasure |= is_erasure_batch(&batch.payload);
         let outcome = CommitOutcome { time_us, first_seqs };
         staged_group.entries.push(StagedEntry::Batch { batch, idempotency_key });

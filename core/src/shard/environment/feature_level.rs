@@ -31,6 +31,7 @@ impl FeatureLevel {
     /// The collection `_requests`, and the calls between groups that use it.
     pub const NAMES: FeatureLevel = FeatureLevel(7);
     /// Backups with a tail, with waiting removals and with the checkpoints of live logs, also as pieces in a folder.
+    /// The call between groups for the removals of feeds.
     pub const FOLLOWING_BACKUPS: FeatureLevel = FeatureLevel(8);
     /// The level of this program.
     pub const CURRENT: FeatureLevel = FeatureLevel::FOLLOWING_BACKUPS;

@@ -282,7 +282,8 @@ impl DirectoryRecord {
         })
     }
 
-    fn decode(key: &[u8], body: &Document) -> Result<DirectoryRecord> {
+    /// Reads a record of the system collection.
+    pub fn decode(key: &[u8], body: &Document) -> Result<DirectoryRecord> {
         let key = String::from_utf8_lossy(key);
         let unknown_key_error = || Error::invalid("its key is unknown");
         let decode = || match key

@@ -399,10 +399,10 @@ impl Participant<'_> {
         decided_us: i64,
         now_ms: u64,
     ) -> Result<Result<CommitOutcome>> {
-        // The time must be later than that of every earlier group. A feed that resumes after a certain time would
-        // otherwise miss records of another group with the same time.
+        // The time must be later than that of every earlier commit. A feed that resumes after a certain time would
+        // otherwise miss records with the same time.
         let time_us =
-            decided_us.max(staged_group.last_time_us).max(commit_state.state.last_time_us + 1);
+            decided_us.max(staged_group.last_time_us).max(staged_group.last_commit_us + 1);
         let prepared = match staged_group.two_phase.validate_resolve(txn, verdict, now_ms) {
             Err(rejection) => return Ok(Err(rejection)),
             Ok(ResolveAction::AlreadyResolved(outcome)) => return Ok(Ok(outcome)),
@@ -412,6 +412,7 @@ impl Participant<'_> {
         let committing = prepared.filter(|_| verdict == TxnVerdict::Commit);
         let (first_seqs, full_blocks) = match &committing {
             Some(prepared) => {
+                staged_group.last_commit_us = time_us;
                 let bytes = prepared.batch_size_bytes() as u64;
                 self.shard.assign_seqs_to_parts(
                     commit_state,

@@ -49,7 +49,7 @@ fn a_protected_record_is_erased_when_its_minimum_ends() {
     assert_eq!(exported_keys(&db, ADA), ["after the request"]);
     assert_eq!(db.collection("invoices").count().unwrap(), 2);
     assert_eq!(db.erase_subject("bob@example.org", "request 2").unwrap().records(), 1);
-    let system_records = db.collection("_system").changes(None, None).unwrap();
+    let system_records = db.collection("_system").revisions(None, None).unwrap();
     assert!(
         system_records.map(Result::unwrap).all(|record| !record.to_json().contains("example.org"))
     );

@@ -19,7 +19,8 @@ from blockdb import _folders, _native, results
 from blockdb._calls import start, whole
 from blockdb.aio.collection import Collection
 from blockdb.aio.database import Database, Opening
-from blockdb.aio.records import Find, Records, Watch
+from blockdb.aio.feeds import Changes, Watch
+from blockdb.aio.records import Find, Records
 from blockdb.aio.transaction import Transaction, TransactionCollection
 from blockdb.excel import read_excel
 from blockdb.opening import opened
@@ -28,6 +29,7 @@ from blockdb.periods import _period, _reported, _text
 from blockdb.receipts import check, check_answer, unpack
 
 __all__ = [
+    "Changes",
     "Collection",
     "Database",
     "Find",

@@ -12,7 +12,8 @@ from blockdb._native import Record
 from blockdb._types import Key
 from blockdb._update import Update
 from blockdb.aio._sources import blocking
-from blockdb.aio.records import Find, Records, Watch
+from blockdb.aio.feeds import Changes, Watch
+from blockdb.aio.records import Find, Records
 from blockdb.aio.transaction import Transaction, transact
 from blockdb.errors import AlreadyCommitted, DuplicateKey
 from blockdb.filters import Filter
@@ -311,13 +312,14 @@ class Collection[D = dict[str, Any]]:
         after: int | datetime | str | None = None,
         until: int | datetime | str | None = None,
         limit: int | None = None,
-    ) -> Records[D]:
+        filter: Filter | None = None,
+    ) -> Changes[D]:
         """`blockdb.Collection.changes`"""
-        return Records(self._twin.changes(after, until, limit))
+        return Changes(self._twin.changes(after, until, limit, filter))
 
     def watch(
         self,
-        after: int | datetime | str | None = None,
+        after: int | datetime | str = "now",
         filter: Filter | None = None,
         *,
         timeout_ms: int | None = None,

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
+from datetime import datetime
 from typing import Any, Unpack, overload
 
 import blockdb
@@ -9,8 +10,9 @@ from blockdb import results
 from blockdb._calls import awaited, finish_started, start
 from blockdb._types import Key
 from blockdb.aio.collection import Collection
-from blockdb.aio.records import Records, Watch
+from blockdb.aio.feeds import Changes, Watch
 from blockdb.aio.transaction import Beginning, Transaction, transact
+from blockdb.filters import Filter
 from blockdb.indexes import Indexes
 from blockdb.settings import Settings
 
@@ -171,16 +173,28 @@ class Database:
             return Beginning(begin, is_named=request_id is not None)
         return transact(begin, function)
 
-    def changes(self, prefix: str = "", after: str | None = None) -> Records:
+    def changes(
+        self,
+        prefix: str = "",
+        after: datetime | str | None = None,
+        until: datetime | str | None = None,
+        limit: int | None = None,
+        filter: Filter | None = None,
+    ) -> Changes:
         """`blockdb.Database.changes`"""
-        return Records(self._twin.changes(prefix, after))
+        return Changes(self._twin.changes(prefix, after, until, limit, filter))
 
     def watch(
-        self, prefix: str = "", after: str | None = None, *, timeout_ms: int | None = None
+        self,
+        prefix: str = "",
+        after: datetime | str = "now",
+        filter: Filter | None = None,
+        *,
+        timeout_ms: int | None = None,
     ) -> Watch:
         """`blockdb.Database.watch`"""
         watch = self._twin.watch
-        return Watch(lambda: start(watch, prefix, after, timeout_ms=timeout_ms))
+        return Watch(lambda: start(watch, prefix, after, filter, timeout_ms=timeout_ms))
 
     async def close(self) -> None:
         """`blockdb.Database.close`. Reads and writes of records that have started end first."""

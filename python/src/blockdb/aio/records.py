@@ -5,19 +5,16 @@ from __future__ import annotations
 import asyncio
 import copy
 import os
-import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Mapping
+from collections.abc import AsyncIterator, Mapping
 from typing import TYPE_CHECKING, Any, Self
 
 import blockdb
-from blockdb import _native, results, tables
-from blockdb._calls import remaining_ms, start
+from blockdb import results, tables
+from blockdb._calls import start
 from blockdb._native import Record
 from blockdb._unfinished import TransactionQuery
-from blockdb._warnings import FeedWarning, warn
-from blockdb.errors import Error, Unsupported
+from blockdb.errors import Unsupported
 from blockdb.parquet import CHUNK_ROWS, ParquetFile
-from blockdb.records import feed_timeout
 from blockdb.tables import ArrowStream
 
 if TYPE_CHECKING:
@@ -25,10 +22,10 @@ if TYPE_CHECKING:
     import pyarrow
 
 
-class Records[D = dict[str, Any]]:
+class Records[D = dict[str, Any], T = Record[D]]:
     """Like `blockdb.Records`, for `async for`."""
 
-    def __init__(self, twin: blockdb.Records[D]) -> None:
+    def __init__(self, twin: blockdb.Records[D, T]) -> None:
         self._twin = twin
 
     if not TYPE_CHECKING:
@@ -37,22 +34,22 @@ class Records[D = dict[str, Any]]:
             """Fails, also for `if records`. A template would show 0 after a `TypeError`."""
             raise Unsupported("these records are not read yet; use await records.all()")
 
-    async def __aiter__(self) -> AsyncIterator[Record[D]]:
+    async def __aiter__(self) -> AsyncIterator[T]:
         pages = self._twin._answer.pages(None)
         while page := self._twin._warned(await start(pages.next)):
             for record in page:
                 yield record
 
-    async def first(self) -> Record[D] | None:
+    async def first(self) -> T | None:
         """`blockdb.Records.first`"""
         page = await start(self._twin._answer.pages(1).next)
         self._twin._warned(page)
         return page[0] if page else None
 
-    async def all(self) -> list[Record[D]]:
+    async def all(self) -> list[T]:
         """`blockdb.Records.all`"""
         pages = self._twin._answer.pages(None)
-        records: list[Record[D]] = []
+        records: list[T] = []
         while page := self._twin._warned(await start(pages.next)):
             records += page
         return records
@@ -81,7 +78,8 @@ class Records[D = dict[str, Any]]:
         with await asyncio.to_thread(ParquetFile, path, schema) as file:
             chunk: list[Record[D]] = []
             async for record in self:
-                chunk.append(record)
+                if isinstance(record, Record):
+                    chunk.append(record)
                 if len(chunk) == CHUNK_ROWS:
                     await asyncio.to_thread(file.add, chunk)
                     chunk = []
@@ -135,91 +133,3 @@ class Find[D = dict[str, Any]](Query[D]):
     async def explain(self) -> results.Explain:
         """`blockdb.Find.explain`"""
         return await start(self._twin.explain)
-
-
-class Watch[D = dict[str, Any]]:
-    """Like `blockdb.Watch`, for `async for`.
-
-    `async for record in events.watch()` starts the watch itself. `watch = await events.watch()` has
-    started it on return, so that no later commit is missed. Cancelling a wait loses no record.
-    """
-
-    def __init__(self, begin: Callable[[], Awaitable[blockdb.Watch[D]]]) -> None:
-        self._begin = begin
-        self._beginning = asyncio.Lock()
-        self._feed: _native.Feed | None = None
-        self._timeout_ms: int | None = None
-        self._ready: Iterator[Record[D]] = iter(())
-        self._page: asyncio.Future[tuple[list[Record[D]], tuple[str, str] | None]] | None = None
-        self.cursor: str | None = None
-        """`blockdb.Watch.cursor`; `None` before the start."""
-
-    async def _started(self) -> _native.Feed:
-        async with self._beginning:
-            if self._feed is None:
-                twin = await self._begin()
-                self._feed, self._timeout_ms = twin._feed, twin._timeout_ms
-                self.cursor = twin.cursor
-            return self._feed
-
-    async def _start(self) -> Watch[D]:
-        await self._started()
-        return self
-
-    def __await__(self) -> Generator[Any, None, Watch[D]]:
-        return self._start().__await__()
-
-    async def next(self, timeout_ms: int | None = None) -> Record[D] | None:
-        """`blockdb.Watch.next`"""
-        feed = await self._started()
-        wait_ms = self._timeout_ms if timeout_ms is None else timeout_ms
-        started_s = time.monotonic()
-        while (record := next(self._ready, None)) is None:
-            if feed.closed:
-                return None
-            if await self._read_page(feed, remaining_ms(wait_ms, started_s)):
-                continue
-            if timeout_ms is None and wait_ms is not None:
-                raise feed_timeout(wait_ms, self.cursor)
-            return None
-        self.cursor = record.cursor
-        return record
-
-    async def _read_page(self, feed: _native.Feed, wait_ms: int | None) -> bool:
-        """Waits for records or a warning. Returns false after the timeout."""
-        if self._page is None:
-            self._page = asyncio.ensure_future(start(feed.next, None))
-            # The next call gets an error that nothing has waited for.
-            self._page.add_done_callback(lambda page: page.cancelled() or page.exception())
-        page = self._page
-        # If this call is cancelled, the next one gets the page.
-        await asyncio.wait([page], timeout=None if wait_ms is None else wait_ms / 1000)
-        if page.done() and self._page is page:
-            self._page = None
-            if isinstance(error := page.exception(), Error):
-                error.cursor = self.cursor
-            records, warning = page.result()
-            self._ready = iter(records)
-            if warning is not None:
-                warn(FeedWarning, *warning)
-        return page.done()
-
-    async def close(self) -> None:
-        """Closes the watch. Further calls have no effect."""
-        if self._feed is not None:
-            self._feed.close()
-
-    def __aiter__(self) -> Watch[D]:
-        return self
-
-    async def __anext__(self) -> Record[D]:
-        record = await self.next()
-        if record is None:
-            raise StopAsyncIteration
-        return record
-
-    async def __aenter__(self) -> Watch[D]:
-        return await self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()

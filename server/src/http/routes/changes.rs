@@ -2,12 +2,16 @@
 //! with new commits.
 
 use axum::http::Method;
+use blockdb::api::feed_position::FeedPosition;
 use blockdb::unstable::collections::{Filter, QueryCursor, Sort, query_hash};
 use blockdb::unstable::limits::PAGE_BYTES_MAX;
-use blockdb::{Code, Error, Event, LogBound, LogPosition, Object, Record, Records, Result};
+use blockdb::{
+    Code, Error, Event, FeedItem, FeedQuery, FeedScope, LogBound, LogPosition, Object, Record,
+    Result,
+};
 use serde_json::json;
 
-use super::event_stream::{self, FeedScope};
+use super::event_stream;
 use crate::app::App;
 use crate::http::call::{HttpCall, line_limit};
 use crate::http::formats::ResponseFormat;
@@ -64,8 +68,8 @@ pub fn routes() -> Vec<Route> {
             )
             .with_json_response(
                 200,
-                "A page, which can be shorter than `limit`. Each record has a `cursor`.",
-                schema_ref("RecordPage"),
+                "A page, which can be shorter than `limit`. Apply its `removals` before its records. Each has a `cursor`.",
+                schema_ref("ChangePage"),
             )
             .with_ndjson_variant("getChangeLines")
             .with_format_variant(ResponseFormat::EventStream, "followChanges"),
@@ -94,6 +98,8 @@ pub fn routes() -> Vec<Route> {
                 text_schema(),
                 "The `next_cursor` of the previous page. It replaces `after`.",
             )
+            .with_query_param("until", text_schema(), "Only changes up to this cursor or time, inclusive.")
+            .with_query_param("filter", text_schema(), "Only records that match this filter, in JSON.")
             .with_json_response(
                 200,
                 "A page. The cursor of its last event stays valid for later requests.",
@@ -115,24 +121,14 @@ struct ChangesQuery {
 
 async fn list_changes(call: HttpCall) -> HttpResult {
     let name = call.path_param("collection");
-    let after = call.position_param("after")?;
-    let filter_param = call.filter_param("filter")?;
     if call.accepts(EVENT_STREAM) {
         call.refuse_params(&["until", "limit", "cursor"], SSE_CONFLICT)?;
-        let scope = FeedScope::Collection(name.clone());
-        let start_param = (after != LogBound::Open).then(|| after.to_string());
-        return event_stream::stream_events(call, scope, start_param, move |app, start| {
-            let collection = app.db.collection(&name);
-            let after = LogBound::parse(start)?;
-            match filter_param {
-                Some(filter) => collection.watch_matching(after, filter),
-                None => collection.watch(after),
-            }
-        })
-        .await;
+        let start_param = call.query_param("after");
+        return event_stream::stream_events(call, FeedScope::Collection(name), start_param).await;
     }
     event_stream::refuse_sse_options(&call)?;
-    let filter = filter_param.unwrap_or_default();
+    let after = call.position_param("after")?;
+    let filter = call.filter_param("filter")?.unwrap_or_default();
     let query =
         ChangesQuery { collection: name, after, until: call.position_param("until")?, filter };
     if call.accepts(NDJSON) {
@@ -142,22 +138,34 @@ async fn list_changes(call: HttpCall) -> HttpResult {
             let event_time =
                 app.db.collection(&query.collection).describe()?.settings.event_time()?;
             let filter = filter.for_collection(event_time.as_ref());
-            let records = app.db.collection(&query.collection).changes(query.after, query.until)?;
+            let records =
+                app.db.collection(&query.collection).revisions(query.after, query.until)?;
             let matches = records.filter_map(move |record| match record {
                 Ok(record) => matches_filter(&filter, &record)
                     .map(|is_match| is_match.then_some(record))
                     .transpose(),
                 Err(error) => Some(Err(error)),
             });
-            Ok(matches.take(limit).map(|record| record.map(|record| record_json(&record))))
+            Ok(matches
+                .take(limit)
+                .map(|record| record.map(|record| with_cursor(record.to_json(), &record.cursor()))))
         })
         .await;
     }
     let limit = call.page_limit()?;
     let cursor = call.query_param("cursor");
-    let (records, next_cursor) =
+    let ChangePage { removals, records, next_cursor } =
         call.run(move |app| query.read_page(app, limit, cursor.as_deref())).await?;
-    Ok(json_text(page_json("records", json_array(records), next_cursor.as_deref())))
+    let page = page_json("records", json_array(records), next_cursor.as_deref());
+    Ok(json_text(format!("{{\"removals\":{},{}", json_array(removals), &page[1..])))
+}
+
+/// The removals and the records of a page, in JSON. The removals are earlier than the records.
+#[derive(Default)]
+struct ChangePage {
+    removals: Vec<String>,
+    records: Vec<String>,
+    next_cursor: Option<String>,
 }
 
 fn matches_filter(filter: &Filter, record: &Record) -> Result<bool> {
@@ -165,13 +173,8 @@ fn matches_filter(filter: &Filter, record: &Record) -> Result<bool> {
 }
 
 impl ChangesQuery {
-    /// Up to `limit` records, and the cursor of the next page. All pages end where the log ended for the first page.
-    fn read_page(
-        &self,
-        app: &App,
-        limit: u64,
-        cursor: Option<&str>,
-    ) -> Result<(Vec<String>, Option<String>)> {
+    /// Up to `limit` records. All pages end where the log ended for the first page.
+    fn read_page(&self, app: &App, limit: u64, cursor: Option<&str>) -> Result<ChangePage> {
         let filter = Filter::parse(&self.filter)?;
         let info = app.db.collection(&self.collection).describe()?;
         let cursor_scope = self.cursor_scope(app, &info.id)?;
@@ -192,25 +195,33 @@ impl ChangesQuery {
             end_seq = cursor.end_seq;
             after = LogBound::Place(LogPosition::Seq(cursor.last_seq));
         }
-        let mut records = self.read_records(app, after, end_seq)?;
-        let mut items = Vec::new();
-        let mut scanned = 0;
-        let mut bytes = 0;
-        let mut last_seq = 0;
-        while (items.len() as u64) < limit
-            && scanned < SCANNED_RECORDS_MAX
-            && bytes < PAGE_BYTES_MAX
-        {
-            let Some(record) = records.next().transpose()? else { return Ok((items, None)) };
-            scanned += 1;
-            last_seq = record.seq;
-            if matches_filter(&filter, &record)? {
-                bytes += record.document.len_bytes();
-                items.push(record_json(&record));
+        let mut page = ChangePage::default();
+        let (mut scanned, mut bytes, mut last_seq) = (0, 0, 0);
+        let mut events = app.db.collection(&self.collection).changes(after, self.until)?;
+        loop {
+            let Some(Event { item, cursor, .. }) = events.next().transpose()? else {
+                return Ok(page);
+            };
+            let seq = FeedPosition::decode(&cursor).map_or(u64::MAX, |position| position.seq);
+            if seq >= end_seq {
+                return Ok(page);
             }
-        }
-        if records.next().transpose()?.is_none() {
-            return Ok((items, None));
+            if page.records.len() as u64 >= limit
+                || scanned >= SCANNED_RECORDS_MAX
+                || bytes >= PAGE_BYTES_MAX
+            {
+                break;
+            }
+            let (list, text) = match item {
+                FeedItem::Removal(_) if !page.records.is_empty() => break,
+                FeedItem::Removal(removal) => (&mut page.removals, Some(removal.to_json())),
+                FeedItem::Record(record) => {
+                    (&mut page.records, matches_filter(&filter, &record)?.then(|| record.to_json()))
+                }
+            };
+            bytes += text.as_ref().map_or(0, String::len);
+            list.extend(text.map(|text| with_cursor(text, &cursor)));
+            (scanned, last_seq) = (scanned + 1, seq);
         }
         let cursor = QueryCursor {
             query_hash: expected_query_hash,
@@ -218,7 +229,7 @@ impl ChangesQuery {
             last_position: Vec::new(),
             last_seq,
         };
-        Ok((items, Some(cursor.encode()?)))
+        Ok(ChangePage { next_cursor: Some(cursor.encode()?), ..page })
     }
 
     /// Identifies the query and the log for which a cursor is valid. After a restore the log is a different one.
@@ -237,48 +248,41 @@ impl ChangesQuery {
         };
         Ok(format!("changes {log} {} {}", bound_text(self.after), bound_text(self.until)))
     }
-
-    /// The records after `after` and up to the end of the request, in a log of `end_seq` leaves.
-    fn read_records(&self, app: &App, after: LogBound, end_seq: u64) -> Result<Records> {
-        let collection = app.db.collection(&self.collection);
-        let last_seq = end_seq.saturating_sub(1);
-        let is_before_end = move |record: &Result<Record>| match record {
-            Ok(record) => record.seq <= last_seq,
-            Err(_) => true,
-        };
-        Ok(Box::new(collection.changes(after, self.until)?.take_while(is_before_end)))
-    }
 }
 
 async fn list_all_changes(call: HttpCall) -> HttpResult {
     let prefix = call.query_param("prefix").unwrap_or_default();
     let cursor = call.query_param("cursor").or_else(|| call.query_param("after"));
     if call.accepts(EVENT_STREAM) {
-        call.refuse_params(&["limit"], SSE_CONFLICT)?;
-        let scope = FeedScope::Prefix(prefix.clone());
-        let open = move |app: &App, start: &str| app.db.watch(&prefix, Some(start));
-        return event_stream::stream_events(call, scope, cursor, open).await;
+        call.refuse_params(&["limit", "until"], SSE_CONFLICT)?;
+        return event_stream::stream_events(call, FeedScope::Prefix(prefix), cursor).await;
     }
     event_stream::refuse_sse_options(&call)?;
+    let query = FeedQuery {
+        scope: FeedScope::Prefix(prefix),
+        after: LogBound::parse_optional(cursor.as_deref())?,
+        until: call.position_param("until")?,
+        filter: call.filter_param("filter")?,
+    };
     if call.accepts(NDJSON) {
         let limit = line_limit(call.number_param("limit")?, None)?;
         return stream::ndjson_response(&call, move |app| {
-            let events = app.db.changes(&prefix, cursor.as_deref())?;
-            Ok(events.take(limit).map(|event| event.map(|event| event_json(&event))))
+            let events = app.db.changes_with(&query)?;
+            Ok(events.take(limit).map(|event| event.map(|event| event.to_json())))
         })
         .await;
     }
     let limit = call.page_limit()?;
     let (events, next_cursor) = call
         .run(move |app| {
-            let mut events = app.db.changes(&prefix, cursor.as_deref())?;
+            let mut events = app.db.changes_with(&query)?;
             let mut items = Vec::new();
             let mut bytes = 0;
             let mut last_cursor = None;
             while (items.len() as u64) < limit && bytes < PAGE_BYTES_MAX {
                 let Some(event) = events.next().transpose()? else { return Ok((items, None)) };
-                bytes += event.record.document.len_bytes();
-                items.push(event_json(&event));
+                bytes += event.item.size_bytes();
+                items.push(event.to_json());
                 last_cursor = Some(event.cursor);
             }
             let has_more = events.next().transpose()?.is_some();
@@ -288,13 +292,8 @@ async fn list_all_changes(call: HttpCall) -> HttpResult {
     Ok(json_text(page_json("events", json_array(events), next_cursor.as_deref())))
 }
 
-/// A record as JSON, with the cursor after which the feed of its collection continues.
-fn record_json(record: &Record) -> String {
-    let mut object = record.to_json();
+/// Adds the field `cursor` to an object in JSON.
+fn with_cursor(mut object: String, cursor: &str) -> String {
     object.pop();
-    format!("{object},\"cursor\":{}}}", json!(record.cursor()))
-}
-
-fn event_json(event: &Event) -> String {
-    format!("{{\"cursor\":{},\"record\":{}}}", json!(event.cursor), event.record.to_json())
+    format!("{object},\"cursor\":{}}}", json!(cursor))
 }

@@ -58,7 +58,7 @@ pub fn acquire(
             NextStep::Keep => {
                 return Ok(OwnedDestination { destination: last.destination, notice });
             }
-            NextStep::Claim => last.write(last.next_term(database)?)?,
+            NextStep::Claim => last.write(last.next_term(database, true)?)?,
             NextStep::Dispute => {
                 let mut marker = last.marker.clone();
                 marker.time_us = database.wall_us();
@@ -82,7 +82,7 @@ pub fn renew(first: &BackupDestination, database: &Database) -> Result<bool> {
     }
     let mut marker = last.marker.clone();
     marker.time_us = database.wall_us();
-    database.backups().enter_as_owner(&mut marker)?;
+    database.backups().enter_as_owner(&mut marker, true)?;
     if marker.owners != last.marker.owners {
         last.write(marker)?;
     }
@@ -102,6 +102,18 @@ pub fn confirm(
     }
     let detail = format!("the backups have just moved to {destination}; repeat this one");
     Err(Error::new(Code::Unavailable, detail))
+}
+
+/// Must be called after a backup by hand into `destination`. Writes its first marker, so that no copy of this folder continues
+/// it. This blocks.
+pub fn claim_by_hand(destination: &BackupDestination, database: &Database) -> Result<()> {
+    let last = LastDestination::read(destination, database)?;
+    if last.status(destination, database)? == OwnershipStatus::MayClaim
+        && database.backups().may_follow()
+    {
+        last.write(last.next_term(database, false)?)?;
+    }
+    Ok(())
 }
 
 /// Returns the destination at the end of the links from `first`, if it is in use, and `database` owns it. This blocks.
@@ -269,7 +281,7 @@ impl LastDestination {
     }
 
     /// The marker of the next term, in which `database` is the owner.
-    fn next_term(&self, database: &Database) -> Result<OwnerMarker> {
+    fn next_term(&self, database: &Database, renews_token: bool) -> Result<OwnerMarker> {
         let mut marker = self.marker.clone();
         marker.end_term();
         if marker.log_generation != database.restore_generation() {
@@ -279,7 +291,7 @@ impl LastDestination {
         marker.log_generation = database.restore_generation();
         marker.copy_generation = Some(database.copy_generation());
         marker.time_us = database.wall_us();
-        database.backups().enter_as_owner(&mut marker)?;
+        database.backups().enter_as_owner(&mut marker, renews_token)?;
         Ok(marker)
     }
 
@@ -296,7 +308,7 @@ impl LastDestination {
         database: &Database,
         restored_time: Option<String>,
     ) -> Result<String> {
-        let mut marker = self.next_term(database)?;
+        let mut marker = self.next_term(database, true)?;
         let address = successor_address(first, &self.destination, marker.log_generation);
         let next = first.with_address(&address)?;
         let next_bucket = next.bucket()?;

@@ -113,7 +113,9 @@ impl RecoveryNeeds {
             return Ok(());
         }
         let (address, options) = (dir.to_string_lossy(), ObjectStoreOptions::default());
-        let newest = BackupDestination::open(&address, options.clone())?.newest_backup(database)?;
+        let destination = BackupDestination::open(&address, options.clone())?;
+        super::ownership::claim_by_hand(&destination, database)?;
+        let newest = destination.newest_backup(database)?;
         RecoveryNeeds::record(database, &address, &options, newest.map_or(0, |it| it.time_us), None)
     }
 

@@ -32,8 +32,8 @@ impl BackupMarkers<'_> {
         if marker.as_ref().is_none_or(|it| !it.id.is_empty()) {
             return Ok(marker);
         }
-        let detail = "the marker of the backup is damaged. If a subfolder `restore-…` is next to this folder, use the newest one as \
-                      the address of the backups. Otherwise delete this folder";
+        let detail = "the marker of the backup is damaged. If the destination has subfolders `restore-…`, use the newest one as \
+                      the address of the backups. Otherwise delete only its subfolder `owners`";
         Err(Error::corrupt(&self.path(), 0, detail))
     }
 }

@@ -55,7 +55,7 @@ fn calls_wait_neither_for_feeds_nor_for_scans_whose_reader_pauses() {
     events.insert(("new", doc! {})).unwrap();
     for feed in [0, 119] {
         let event = feeds[feed].next_within(wait::TIMEOUT).unwrap().unwrap();
-        assert_eq!(event.record.key, "new");
+        assert_eq!(event.into_record().unwrap().key, "new");
     }
     for scan in scans.into_iter().rev() {
         assert_eq!(scan.collect::<Result<Vec<_>>>().unwrap().len(), 19);

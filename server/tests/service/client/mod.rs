@@ -202,7 +202,7 @@ fn a_feed_that_loses_its_server_before_the_first_event_misses_nothing() {
         let mut feed = feed.unwrap();
         for key in ["meanwhile", "after"] {
             let event = feed.next_within(wait::TIMEOUT).unwrap().unwrap();
-            assert_eq!(event.record.key, key);
+            assert_eq!(event.into_record().unwrap().key, key);
         }
     }
 }
@@ -406,7 +406,10 @@ fn awaited_calls_have_the_results_of_the_blocking_ones() {
         assert_eq!(tx.commit().await.unwrap().records.len(), 1);
 
         let changes = db.changes("", None).all().await.unwrap();
-        assert_eq!(changes.iter().map(|it| &*it.record.key).collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!(
+            changes.iter().map(|it| &*it.record().unwrap().key).collect::<Vec<_>>(),
+            ["a", "b"]
+        );
         let erase_options = EraseOptions { reason: "request 1".to_owned(), ..Default::default() };
         assert_eq!(notes.erase(&["a"], &erase_options).await.unwrap().records, 1);
         assert!(db.verify(&Default::default()).await.unwrap().is_clean());

@@ -152,7 +152,7 @@ fn the_error_page_of_a_proxy_is_a_failed_attempt_of_every_kind_of_call() {
         ("insert", |db| db.collection("events").insert(doc! {}).map(drop)),
         ("scan", |db| db.collection("events").scan(..).iter().map(drop)),
         ("find", |db| db.collection("events").find(doc! {})?.iter().map(drop)),
-        ("changes", |db| db.collection("events").changes(None, None).map(drop)),
+        ("changes", |db| db.collection("events").revisions(None, None).map(drop)),
         ("changes of all", |db| db.changes("", None).map(drop)),
         ("watch", |db| db.watch("", None).map(drop)),
     ];
@@ -226,7 +226,7 @@ fn a_feed_outlasts_an_outage_with_one_warning_and_only_a_wait_with_a_timeout_fai
     let _server = start();
     let (events, warning) = feed.page_or_warning(Duration::MAX).unwrap();
     assert!(warning.is_none());
-    assert_eq!(events[0].record.key, "meanwhile");
+    assert_eq!(events[0].record().unwrap().key, "meanwhile");
     assert_eq!(feed.cursor(), Some(&*events[0].cursor));
 }
 
@@ -259,7 +259,7 @@ fn a_feed_has_a_cursor_before_its_first_event() {
         let after = LogBound::parse(collection_feed.cursor().unwrap()).unwrap();
         for continued in [events.watch(after), db.watch("", prefix_feed.cursor())] {
             let event = continued.unwrap().next_within(wait::TIMEOUT).unwrap().unwrap();
-            assert_eq!(event.record.key, key);
+            assert_eq!(event.into_record().unwrap().key, key);
         }
     }
 }

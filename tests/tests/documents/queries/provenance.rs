@@ -46,7 +46,7 @@ fn write_history(db: &Db, steps: std::ops::Range<i64>) -> Result<()> {
 /// Compares queries with a plain filter and sort over all records up to `as_of`.
 /// `LogBound::Open` means the present.
 fn assert_queries_match_model(people: &Collection, as_of: LogBound) -> Result<()> {
-    let all_records: Vec<Record> = people.changes(None, as_of)?.collect::<Result<_>>()?;
+    let all_records: Vec<Record> = people.revisions(None, as_of)?.collect::<Result<_>>()?;
     let transaction = all_records.iter().find_map(|record| record.transaction.clone());
     let filters = [
         doc! {},
@@ -166,7 +166,7 @@ fn transactions_feeds_and_holds_filter_by_actor() -> Result<()> {
         assert!(tx_people.aggregate(&Aggregate::new().all_revisions(true)).is_err());
         Ok(())
     })?;
-    assert_eq!(feed.next().expect("an event")?.record.key, "a");
+    assert_eq!(feed.next().expect("an event")?.into_record().unwrap().key, "a");
     people.hold("case", &[], Some(&doc! { "$actor": "ada" }))?;
     assert_eq!(erase(&people, "a", None).map_err(|error| error.code()), Err(Code::Retained));
     erase(&people, "b", None)

@@ -175,7 +175,7 @@ fn archive_info(db: &Db) -> Option<ArchiveInfo> {
 }
 
 fn all_records(db: &Db) -> Result<Vec<Record>> {
-    db.collection("things").changes(None, None)?.collect()
+    db.collection("things").revisions(None, None)?.collect()
 }
 
 fn verify(db: &Db) -> Result<VerifyReport> {

@@ -111,7 +111,7 @@ fn erase(db: &Db, key: &str) {
 }
 
 fn all_records(db: &Db) -> Vec<Record> {
-    db.collection("things").changes(None, None).unwrap().map(Result::unwrap).collect()
+    db.collection("things").revisions(None, None).unwrap().map(Result::unwrap).collect()
 }
 
 #[test]

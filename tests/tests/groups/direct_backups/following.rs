@@ -78,7 +78,7 @@ impl Followed {
 }
 
 fn records(db: &Db, name: &str) -> Vec<Record> {
-    db.collection(name).changes(None, None).unwrap().map(Result::unwrap).collect()
+    db.collection(name).revisions(None, None).unwrap().map(Result::unwrap).collect()
 }
 
 #[test]

@@ -285,7 +285,7 @@ impl ShardNode {
             ReadKind::Find => accounts.find(doc! { "balance": { "$gt": -1_000_000 } })?.all(),
             ReadKind::Changes => {
                 let mut newest = BTreeMap::new();
-                for record in accounts.changes(None, None)? {
+                for record in accounts.revisions(None, None)? {
                     let record = record?;
                     newest.insert(record.key.clone(), record);
                 }

@@ -95,7 +95,7 @@ fn a_read_that_ends_before_a_prepared_transaction_does_not_wait_for_it() {
     let accounts = node.db().collection("accounts");
     let last = accounts.insert(("later", doc! {})).expect("not locked");
     let changes_until =
-        |bound: LogBound| accounts.changes(None, bound)?.collect::<Result<Vec<_>>>();
+        |bound: LogBound| accounts.revisions(None, bound)?.collect::<Result<Vec<_>>>();
     let error = changes_until(LogBound::Open).expect_err("not decided");
     assert!(
         error.detail().contains(&format!("`blockdb export accounts --until {}`", last.timestamp)),

@@ -237,7 +237,7 @@ impl FollowFixture {
     }
 
     fn revisions(&self, collection: &str) -> Vec<Value> {
-        let records = self.db.collection(collection).changes(None, None).unwrap();
+        let records = self.db.collection(collection).revisions(None, None).unwrap();
         records.map(|record| document_json(&record.unwrap())).collect()
     }
 

@@ -13,7 +13,7 @@ impl FollowFixture {
     pub(super) fn any_revision_contains(&self, text: &str) -> bool {
         let names = self.db.collections("").unwrap().into_iter().map(|info| info.name);
         let mut records =
-            names.flat_map(|name| self.db.collection(&name).changes(None, None).unwrap());
+            names.flat_map(|name| self.db.collection(&name).revisions(None, None).unwrap());
         records.any(|record| record.is_ok_and(|it| it.document.to_json().contains(text)))
     }
 }

@@ -109,7 +109,7 @@ fn marks_and_erasures_follow_a_rename_and_a_late_exclusion_leaves_clean_revision
     let users = fixture.db.collection("users");
     users.set_schema(&doc! { "properties": { "email": { "x-subject": true } } }).unwrap();
     let history_contains = |collection: &str, text: &str| {
-        let records = fixture.db.collection(collection).changes(None, None).unwrap();
+        let records = fixture.db.collection(collection).revisions(None, None).unwrap();
         records.flatten().any(|record| record.document.to_json().contains(text))
     };
     fixture.db.erase_subject("bob@example.org", "first").unwrap();

@@ -207,7 +207,7 @@ impl RandomizedTest {
             .collect();
         let collection = self.fixture.db.collection(table);
         let mut stored = BTreeSet::new();
-        for record in collection.changes(leaf_count_before - 1, None).unwrap() {
+        for record in collection.revisions(leaf_count_before - 1, None).unwrap() {
             let record = record.unwrap();
             let revision = super::document_json(&record);
             if let Some(n) =

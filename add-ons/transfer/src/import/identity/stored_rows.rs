@@ -219,7 +219,7 @@ impl StoredRows {
                 GENERATED_KEY_RANGES.map(|it| collection.scan(it)).into()
             }
             RecordSource::After(start) => {
-                return Ok(Box::new(collection.changes(*start, LogBound::Open)?));
+                return Ok(Box::new(collection.revisions(*start, LogBound::Open)?));
             }
             RecordSource::OfFiles(generators) => {
                 let files = generators.iter().map(|it| it.records(collection, 0, false));

@@ -200,11 +200,21 @@ public struct Collection: Sendable {
         Records { try native.changesOf(collection: name, after: place, until: nil, limit: limit) }
     }
 
-    /// `watch` after the `cursor` of an item, or from now on if it is nil.
+    /// `watch` after the `cursor` of an item, `"start"` or `"now"`. A missing cursor is refused.
     @_disfavoredOverload
     public func watch(after place: String?, filter: Document? = nil) async throws -> Watch {
         let text = try filter.map { try Value.object($0).json() }
-        return Watch(try await calls.away { try native.watchOf(collection: name, after: place, matching: text) })
+        return Watch(try await calls.away { try native.watchOf(collection: name, after: place ?? "", matching: text) })
+    }
+
+    /// Returns whole transactions and batches with their removals, which keep a copy right. They begin `after` the
+    /// `cursor` of a commit, or at the start. They end with the present, unless they are `live`.
+    public func commits(after: String? = nil, filter: Document? = nil, live: Bool = false) async throws -> Commits {
+        let text = try filter.map { try Value.object($0).json() }
+        let feed = try await calls.away {
+            try native.commits(name: name, isPrefix: false, after: after, matching: text, isLive: live)
+        }
+        return Commits(native: feed)
     }
 
     /// Returns records as they are committed, after `after` or from now on, without end.

@@ -264,9 +264,20 @@ public final class Database: Sendable {
     }
 
     /// Like `changes`, but without end: returns changes from now on, or `after` a cursor.
-    public func watch(prefix: String = "", after: String? = nil) async throws -> Watch {
+    public func watch(prefix: String = "", after: String? = "now") async throws -> Watch {
         let native = native
-        return Watch(try await calls.away { try native.watch(prefix: prefix, cursor: after) })
+        return Watch(try await calls.away { try native.watch(prefix: prefix, cursor: after ?? "") })
+    }
+
+    /// Like `Collection.commits`, for all collections whose names begin with `prefix`.
+    public func commits(
+        prefix: String = "", after: String? = nil, filter: Document? = nil, live: Bool = false
+    ) async throws -> Commits {
+        let (native, text) = (native, try filter.map { try Value.object($0).json() })
+        let feed = try await calls.away {
+            try native.commits(name: prefix, isPrefix: true, after: after, matching: text, isLive: live)
+        }
+        return Commits(native: feed)
     }
 
     /// Re-hashes all data, or one `collection`, and compares it with the stored hashes and signatures. Writes

@@ -201,7 +201,7 @@ final class Play {
             return .changes(try await db.changes(prefix: prefix, after: a.text("after")).all())
         case "watch":
             let prefix = a.text("prefix") ?? ""
-            let watch = try await db.watch(prefix: prefix, after: a.text("after"))
+            let watch = try await db.watch(prefix: prefix, after: a.text("after") ?? "now")
             return .held(.feed(watch.makeAsyncIterator()))
         case "verify":
             return .value(

@@ -25,7 +25,7 @@ pub struct Tally {
 
 /// The marks of all records, in the order of the log.
 pub fn stored_marks(db: &Db) -> Vec<u64> {
-    let records = db.collection(COLLECTION).changes(None, None).unwrap();
+    let records = db.collection(COLLECTION).revisions(None, None).unwrap();
     let marks = records.map(|record| match record.unwrap().document.get("mark") {
         Ok(Some(Value::Int(mark))) => mark as u64,
         found => panic!("a record has the mark {found:?}"),

@@ -58,8 +58,14 @@ impl Drop for OracleTest {
     /// A seed does not decide the timing, so a failure prints all that the follower has stored.
     fn drop(&mut self) {
         for name in ["t", JOURNAL_NAME].into_iter().filter(|_| std::thread::panicking()) {
-            for record in
-                self.fixture.db.collection(name).changes(None, None).into_iter().flatten().flatten()
+            for record in self
+                .fixture
+                .db
+                .collection(name)
+                .revisions(None, None)
+                .into_iter()
+                .flatten()
+                .flatten()
             {
                 println!(
                     "{name} {} {}: {}",

@@ -238,9 +238,16 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
     /** [watch] after a sequence number. */
     fun watch(after: Long, filter: Map<String, Any?>? = null): Flow<Record> = watch(Place(after), filter)
 
-    /** [watch] after the `cursor` of an item, or from the moment the flow is collected if it is `null`. */
+    /** [watch] after the `cursor` of an item, `"start"` or `"now"`. A missing cursor is refused. */
     fun <Cursor : String?> watch(after: Cursor, filter: Map<String, Any?>? = null): Flow<Record> =
         watched { blocking.watch(after, filter) }
+
+    /**
+     * Returns whole transactions and batches with their removals, which keep a copy right. They begin [after] the
+     * `cursor` of a commit, or at the start. They end with the present, unless they are [live].
+     */
+    fun commits(after: String? = null, filter: Map<String, Any?>? = null, live: Boolean = false): Flow<Commit> =
+        committed(live) { blocking.commits(after, filter, live) }
 
     /**
      * Returns the result of [find], and then each new result: a list for a screen. It ends when the database is closed.

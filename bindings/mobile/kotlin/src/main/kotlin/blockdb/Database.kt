@@ -189,8 +189,17 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
 
     /** Like [changes], but until [close]: returns changes from the moment the flow is collected, or [after] a cursor. */
     @JvmOverloads
-    fun watch(prefix: String = "", after: String? = null): Flow<Record> =
+    fun watch(prefix: String = "", after: String? = "now"): Flow<Record> =
         watched { blocking.watch(prefix, after) }
+
+    /** Like [Collection.commits], for all collections whose names begin with [prefix]. */
+    @JvmOverloads
+    fun commits(
+        prefix: String = "",
+        after: String? = null,
+        filter: Map<String, Any?>? = null,
+        live: Boolean = false,
+    ): Flow<Commit> = committed(live) { blocking.commits(prefix, after, filter, live) }
 
     /**
      * Re-hashes all data, or one [collection], and compares it with the stored hashes and signatures. Writes nothing.

@@ -3,6 +3,7 @@ package blockdb
 import blockdb.ffi.NativeResumableCall
 import blockdb.ffi.StopSign
 import blockdb.ffi.leaveTurn
+import blockdb.sync.Commits
 import blockdb.sync.Records
 import blockdb.sync.Watch
 import kotlinx.coroutines.CancellationException
@@ -242,6 +243,16 @@ internal fun watched(begin: () -> Watch): Flow<Record> = flow {
         }
     }
 }.untilClosed()
+
+/** Returns the commits of a feed that begins when the flow is collected. */
+internal fun committed(isLive: Boolean, begin: () -> Commits): Flow<Commit> {
+    val all = flow {
+        loose.away(release = Commits::close, call = begin).use { commits ->
+            while (true) emit(loose.waiting(writes = false) { commits.nextOrNull() } ?: break)
+        }
+    }
+    return if (isLive) all.untilClosed() else all
+}
 
 /** Ends the flow when its database is closed. An exception would end an app. */
 internal fun <T> Flow<T>.untilClosed(): Flow<T> = catch { if (it !is BlockDBException.Closed) throw it }

@@ -41,6 +41,24 @@ class RecordsTest {
     }
 
     @Test
+    fun `commits are whole and name what was erased, and a missing cursor is refused`(): Unit = withNotes { db, notes ->
+        val first = notes.put("a", Note("first"))
+        notes.insertMany(listOf(mapOf("text" to "one"), mapOf("text" to "two")))
+        val (single, batch) = notes.commits().toList()
+        assertEquals(listOf(first), single.records)
+        assertEquals(2, batch.records.size)
+
+        notes.erase(listOf("a"), "request 17")
+        val removal = db.commits("notes", after = batch.cursor, live = true).first().removals.single()
+        assertEquals(listOf("a"), removal.goneKeys)
+        assertEquals(listOf(first.seq..first.seq), removal.positions)
+
+        val missing: String? = null
+        assertFailsWith<BlockDBException.InvalidArgument> { notes.watch(after = missing).first() }
+        assertFailsWith<BlockDBException.InvalidArgument> { db.watch(after = missing).first() }
+    }
+
+    @Test
     fun `a negative skip is refused`(): Unit = withNotes { _, notes ->
         val refused = assertFailsWith<BlockDBException.InvalidArgument> { notes.find(skip = -1).toList() }
         assertEquals("skip cannot be negative, found -1", refused.detail)

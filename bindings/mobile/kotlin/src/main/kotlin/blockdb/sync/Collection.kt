@@ -230,7 +230,11 @@ class Collection internal constructor(internal val native: NativeDatabase, val n
     /** See [blockdb.Collection.watch]. */
     @JvmName("watchAfter")
     fun <Cursor : String?> watch(after: Cursor, filter: Map<String, Any?>? = null): Watch =
-        watch(after?.let { Place(it) }, filter)
+        watch(Place(after ?: ""), filter)
+
+    /** See [blockdb.Collection.commits]. */
+    fun commits(after: String? = null, filter: Map<String, Any?>? = null, live: Boolean = false): Commits =
+        Commits(crossing { native.commits(name, false, after, filter?.let { textOf(operands(it)) }, live) })
 
     /** See [blockdb.Collection.seal]. */
     fun seal(): BlockInfo? = report<BlockInfo?>(partOf(perform("seal"), "block"))

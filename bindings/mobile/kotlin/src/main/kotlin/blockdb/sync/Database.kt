@@ -198,8 +198,17 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
 
     /** See [blockdb.Database.watch]. */
     @JvmOverloads
-    fun watch(prefix: String = "", after: String? = null): Watch =
-        Watch(crossing { native.watch(prefix, after) })
+    fun watch(prefix: String = "", after: String? = "now"): Watch =
+        Watch(crossing { native.watch(prefix, after ?: "") })
+
+    /** See [blockdb.Database.commits]. */
+    @JvmOverloads
+    fun commits(
+        prefix: String = "",
+        after: String? = null,
+        filter: Map<String, Any?>? = null,
+        live: Boolean = false,
+    ): Commits = Commits(crossing { native.commits(prefix, true, after, filter?.let { textOf(operands(it)) }, live) })
 
     /** See [blockdb.Database.verify]. */
     fun verify(

@@ -1,8 +1,10 @@
 package blockdb.sync
 
+import blockdb.Commit
 import blockdb.Place
 import blockdb.Record
 import blockdb.crossing
+import blockdb.ffi.NativeCommits
 import blockdb.ffi.NativeDatabase
 import blockdb.ffi.NativePage
 import blockdb.ffi.NativeQuery
@@ -53,6 +55,17 @@ class Watch internal constructor(private val native: NativeWatch) : Iterator<Rec
 
     /** Waits for records. Returns an empty list after [close]. */
     internal fun nextPage(): List<Record> = crossing { native.nextPage() }.map(::Record)
+}
+
+/** The commits of a feed, one after the other. [close] also ends a waiting call in another thread. */
+class Commits internal constructor(private val native: NativeCommits) : AbstractIterator<Commit>(), AutoCloseable {
+    override fun computeNext() {
+        nextOrNull()?.let(::setNext) ?: done()
+    }
+
+    override fun close() = native.stop()
+
+    internal fun nextOrNull(): Commit? = crossing { native.nextCommit() }?.let(::Commit)
 }
 
 /** Notices that the log of a collection has grown. A server reports this only to a [watch]. */
