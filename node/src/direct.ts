@@ -185,10 +185,20 @@ export class DirectFeed<T> implements IterableIterator<T> {
   }
 
   /** Returns whole transactions and batches instead of single events. */
-  *commits(): Generator<CommitOf<T>, void, undefined> {
-    for (const event of this) {
-      const commit = this.#commits.add(event)
-      if (commit) yield commit
+  commits(): IterableIterator<CommitOf<T>> {
+    // A generator would end for good with a timeout.
+    return {
+      next: () => {
+        for (let step; !(step = this.next()).done;) {
+          const value = this.#commits.add(step.value)
+          if (value) return { done: false, value }
+        }
+        return { done: true, value: undefined }
+      },
+      return: () => this.return() as IteratorReturnResult<undefined>,
+      [Symbol.iterator]() {
+        return this
+      },
     }
   }
 

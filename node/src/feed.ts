@@ -82,10 +82,20 @@ export class Feed<T> implements AsyncIterableIterator<T> {
   }
 
   /** Returns whole transactions and batches instead of single events. */
-  async *commits(): AsyncGenerator<CommitOf<T>, void, undefined> {
-    for await (const event of this) {
-      const commit = this.#commits.add(event)
-      if (commit) yield commit
+  commits(): AsyncIterableIterator<CommitOf<T>> {
+    // A generator would end for good with a timeout.
+    return {
+      next: async () => {
+        for (let step; !(step = await this.next()).done;) {
+          const value = this.#commits.add(step.value)
+          if (value) return { done: false, value }
+        }
+        return { done: true, value: undefined }
+      },
+      return: () => this.return() as Promise<IteratorReturnResult<undefined>>,
+      [Symbol.asyncIterator]() {
+        return this
+      },
     }
   }
 

@@ -161,6 +161,11 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
     await notes.insert({ n: 2 })
     await assert.rejects(async () => feed.next(), { code: 'timeout' })
     assert.deepEqual(await notes.changes({ after: feed.cursor }).all(), [])
+
+    const commits = feed.commits()
+    await assert.rejects(async () => commits.next(), { code: 'timeout' })
+    await notes.insert({ n: 1 })
+    assert.equal((await commits.next()).value.records.length, 1)
     await feed.return()
   })
 }

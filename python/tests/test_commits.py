@@ -56,6 +56,15 @@ def test_a_filtered_feed_moves_its_cursor(db: blockdb.Database) -> None:
         assert notes.changes(after=feed.cursor).all() == []
 
 
+def test_commits_continue_after_a_timeout(db: blockdb.Database) -> None:
+    notes = db.create_collection("notes")
+    commits = notes.watch(timeout_ms=100).commits()
+    with pytest.raises(blockdb.Timeout):
+        next(commits)
+    notes.insert({})
+    assert len(next(commits).records) == 1
+
+
 def test_commits_and_cursors_with_await() -> None:
     async def run() -> None:
         async with aio.open(":memory:") as db:

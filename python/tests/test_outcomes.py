@@ -287,6 +287,7 @@ def test_a_feed_warns_of_an_outage_and_keeps_its_cursor(wait: Style, folder: Pat
             events.insert({}, key="c")
             assert feed.cursor == last.cursor and wait(feed.next()).key == "c"
             writer.drop_collection("events")
+            assert wait(feed.next()).kind == "drop"
             with pytest.raises(blockdb.CollectionNotFound) as raised:
                 wait(feed.next())
             assert raised.value.cursor == feed.cursor

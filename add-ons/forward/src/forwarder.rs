@@ -25,6 +25,10 @@ const LIST_INTERVAL_MAX: Duration = Duration::from_secs(10);
 const QUIET_READ_FAILURES_MAX: u32 = 8;
 /// The pause before an event is sent again for which the destination has failed, while it accepts others.
 const STUCK_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// While clients write, a pause follows each batch, this many times as long as its reading. So they keep the processors.
+const YIELD_FACTOR: u32 = 9;
+/// Events that have waited for this long, in microseconds, are sent without such pauses.
+const YIELD_LAG_US_MAX: i64 = 10_000_000;
 /// The generation of a database that was never restored.
 const ORIGINAL_GENERATION: u64 = 1;
 /// The names of tasks among the failures of [`Progress`].
@@ -145,11 +149,17 @@ impl Forwarder {
         if self.monotonic_time() >= self.next_list_at {
             self.list_collections();
         }
-        let may_send = self.monotonic_time() >= self.next_send_at;
+        let started_at = self.monotonic_time();
+        let may_send = started_at >= self.next_send_at;
         let batch = self.read_batch(may_send);
+        let read_time = self.monotonic_time().saturating_sub(started_at);
         self.progress.set_oldest_pending(self.streams.oldest_pending());
         if !batch.parts.is_empty() {
             self.send(&batch);
+            if self.may_yield() {
+                self.next_send_at =
+                    self.next_send_at.max(started_at + read_time * (1 + YIELD_FACTOR));
+            }
             self.progress.set_oldest_pending(self.streams.oldest_pending());
         } else if self.streams.oldest_pending().is_none() {
             self.delivery.forget_failure();
@@ -163,6 +173,12 @@ impl Forwarder {
             false => self.next_list_at.min(self.next_send_at),
         };
         next_step_at.saturating_sub(self.monotonic_time())
+    }
+
+    /// Whether clients are writing, and the waiting events are still new.
+    fn may_yield(&self) -> bool {
+        let is_new = |time: Timestamp| self.now().micros() - time.micros() < YIELD_LAG_US_MAX;
+        self.streams.are_growing && self.streams.oldest_pending().is_some_and(is_new)
     }
 
     /// Stores the cursors, so that the next forwarder repeats no event.

@@ -107,6 +107,8 @@ pub struct DroppedStream {
 #[derive(Debug)]
 pub struct Streams {
     pub by_id: BTreeMap<String, Stream>,
+    /// Whether a log has grown between the last two lists.
+    pub are_growing: bool,
     since: Option<Timestamp>,
     /// The ids of the cursors that differ from the stored ones.
     unsaved_ids: BTreeSet<String>,
@@ -122,6 +124,7 @@ impl Streams {
     pub fn load(db: &Db, settings: &Settings) -> Result<Streams> {
         let mut streams = Streams {
             by_id: BTreeMap::new(),
+            are_growing: false,
             since: settings.since,
             unsaved_ids: BTreeSet::new(),
             unsaved_event_count: 0,
@@ -170,6 +173,7 @@ impl Streams {
             listed.insert(info.id.clone(), info);
         }
         let mut dropped = Vec::new();
+        self.are_growing = false;
         for (id, stream) in &mut self.by_id {
             let info = listed.get(id);
             let is_dropped = info.is_none();
@@ -182,6 +186,7 @@ impl Streams {
                 dropped.extend(is_dropped.then_some(DroppedStream { cursor, had_pending_events }));
                 stream.drained_size = 0;
             }
+            self.are_growing |= info.is_some_and(|info| info.size > stream.log_size);
             stream.log_size = info.map_or(0, |info| info.size);
             let last_change = info.and_then(|info| info.last_changed_at.as_deref());
             stream.last_change = last_change.and_then(|text| Timestamp::parse(text).ok());

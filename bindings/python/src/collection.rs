@@ -18,7 +18,7 @@ use crate::bulk::BulkInsertCall;
 use crate::database::DatabaseHandle;
 use crate::error::{OrRaise, to_json, to_py_err};
 use crate::feed::Feed;
-use crate::feed_item::{changes_query, watch_query};
+use crate::feed::item::{changes_query, watch_query};
 use crate::fork::ProcessLocal;
 use crate::period_files::{self, OptionalText};
 use crate::record::DocumentModel;

@@ -20,7 +20,7 @@ use crate::argument::{Arg, RequestIdArg, parse_time, to_iterator};
 use crate::collection::Collection;
 use crate::error::{OrRaise, to_json};
 use crate::feed::Feed;
-use crate::feed_item::{changes_query, watch_query};
+use crate::feed::item::{changes_query, watch_query};
 use crate::fork::ProcessLocal;
 use crate::fork::reopen::{Reopener, absolute_if_file, absolute_path};
 use crate::record::{DocumentModel, Record};

@@ -26,7 +26,6 @@ mod diff;
 mod error;
 mod event_loop;
 mod feed;
-mod feed_item;
 mod first_commit;
 mod fork;
 mod log_outbox;
@@ -77,7 +76,7 @@ mod native {
     #[pymodule_export]
     use crate::feed::Feed;
     #[pymodule_export]
-    use crate::feed_item::Removal;
+    use crate::feed::item::Removal;
     #[pymodule_export]
     use crate::fork::forked;
     #[pymodule_export]

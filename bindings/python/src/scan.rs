@@ -10,7 +10,7 @@ use pyo3::prelude::*;
 use crate::argument::Arg;
 use crate::arrow::{ArrowStream, ColumnTypes, parse_column_types};
 use crate::error::OrRaise;
-use crate::feed_item::Item;
+use crate::feed::item::Item;
 use crate::fork::ProcessLocal;
 use crate::record::DocumentModel;
 use crate::wait::{CallMode, CallResult};

@@ -289,7 +289,7 @@ pub(crate) fn mark_commits(
             let is_later = |next: &Result<Event>| {
                 next.as_ref().is_ok_and(|next| next.item.timestamp() != event.item.timestamp())
             };
-            Event { ends_commit: events.peek().is_none_or(is_later), ..event }
+            Event { ends_commit: event.ends_commit || events.peek().is_none_or(is_later), ..event }
         }))
     })
 }

@@ -174,17 +174,21 @@ impl Service<Request<Body>> for NodeConnections {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let node = self.0.clone();
         Box::pin(async move {
-            let acquired = node.pool.acquire(TrafficClass::from_path(request.uri().path()));
+            let class = TrafficClass::from_path(request.uri().path());
+            let acquired = node.pool.acquire(class);
             let (connection, permit) = acquired.map_err(|error| status_from_error(&error))?;
             if let Some(watchdog) = &node.watchdog {
                 connection.sockets.note_request();
                 watchdog.ensure_running();
             }
             node.identity.add_request_header(request.headers_mut());
-            let response =
+            let mut response =
                 connection.send(request).await.map_err(|error| node.failure_status(error))?;
             node.check_not_proxy_failure(&response)?;
             node.check_headers(response.headers()).map_err(|error| status_from_error(&error))?;
+            if class == TrafficClass::Stream {
+                response.extensions_mut().insert(connection.sockets.clone());
+            }
             Ok(response.map(|body| PermitBody::new(body, permit)))
         })
     }

@@ -171,7 +171,9 @@ fn foreign_position_error(detail: impl Into<String>, time_us: Option<i64>) -> Er
         |time_us| Timestamp::from_micros(time_us).to_string(),
     );
     let detail = detail.into();
-    let advice = format!("continue after {time}, or start again after \"start\"");
+    let advice = format!(
+        "empty your copy and start again after \"start\", or continue after {time} to get only newer records"
+    );
     Error::new(Code::PreconditionFailed, format!("{detail}; {advice}"))
 }
 

@@ -138,6 +138,9 @@ fn serde_writes_a_record_as_to_json_does() -> Result<()> {
     let page = things.find(doc! {})?.page(10, None)?;
     assert_eq!(json!(page), json!({ "records": [record], "next_cursor": null }));
     let event = watch.next().unwrap()?;
-    assert_eq!(json!(event), json!({ "cursor": event.cursor, "record": record }));
+    assert_eq!(
+        json!(event),
+        json!({ "cursor": event.cursor, "ends_commit": true, "record": record })
+    );
     Ok(())
 }

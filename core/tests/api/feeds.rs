@@ -8,8 +8,8 @@ use blockdb::internals::disk::simulated::{DiskFault, SimDisk};
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::SimClock;
 use blockdb::{
-    Code, CollectionOptions, Commit, Db, EraseOptions, ErasedRevisions, FeedQuery, Options,
-    RemovalKind, doc,
+    Code, CollectionOptions, Commit, Db, EraseOptions, ErasedRevisions, FeedQuery, LogBound,
+    Options, RemovalKind, doc,
 };
 
 #[test]
@@ -135,4 +135,19 @@ fn an_empty_cursor_is_refused() {
     let error = db.watch("", Some("")).unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
     assert!(error.detail().contains("start") && error.detail().contains("now"), "{error}");
+}
+
+#[test]
+fn a_feed_that_was_away_during_a_drop_gets_it_before_its_error() {
+    let db = Db::open(":memory:").unwrap();
+    db.create_collection("notes", Default::default()).unwrap().insert(doc! {}).unwrap();
+    let cursor = all_commits(&db, None).unwrap().remove(0).cursor;
+    db.drop_collection("notes", true).unwrap();
+    let query = FeedQuery::collection("notes").after(LogBound::parse(&cursor).unwrap());
+    let live = Box::new(db.watch_with(&query).unwrap());
+    for events in [db.changes_with(&query).unwrap(), live] {
+        let mut commits = blockdb::commits(events);
+        assert_eq!(commits.next().unwrap().unwrap().removals[0].kind, RemovalKind::Purge);
+        assert_eq!(commits.next().unwrap().unwrap_err().code(), Code::CollectionNotFound);
+    }
 }

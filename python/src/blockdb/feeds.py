@@ -127,9 +127,8 @@ class Watch[D = dict[str, Any]]:
 
     def commits(self) -> Iterator[Commit[D]]:
         """Returns whole transactions and batches instead of single items."""
-        for item in self:
-            if commit := self._commits.add(item):
-                yield commit
+        # A generator would end for good with a timeout.
+        return filter(None, map(self._commits.add, self))
 
     def _next_page(self, timeout_ms: int | None) -> list[Item[D]]:
         started_s = time.monotonic()

@@ -234,7 +234,7 @@ class Window:
         return rest if self.limit is None else min(rest, self.limit)
 
 
-class Query[D = dict[str, Any]](Records[D]):
+class Query[D = dict[str, Any]](Records[D, Record[D]]):
     """The records that match a filter. A slice of it is a query with `skip` and `limit`.
 
     A slice with an end reads its records at their first use and keeps them, so a page of Django's
@@ -302,7 +302,7 @@ def _position(given: Any) -> int:
     return position
 
 
-class TransactionScan[D = dict[str, Any]](Records[D], TransactionQuery):
+class TransactionScan[D = dict[str, Any]](Records[D, Record[D]], TransactionQuery):
     """The records of a scan within a transaction."""
 
     __slots__ = ()

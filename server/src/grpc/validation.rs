@@ -7,7 +7,6 @@ use axum::http::HeaderMap;
 use blockdb::api::remote::wire;
 use blockdb::{Error, LogBound, Result};
 use blockdb_proto::v1;
-use blockdb_proto::v1::feed_request::Scope;
 
 use crate::grpc::responses::ENCODING_HEADER;
 
@@ -78,10 +77,9 @@ pub fn check_fields<T: Any>(method: &str, request: &T) -> Result<()> {
             check_position(it.until.as_ref())?;
         }
         FeedRequest: it => {
-            let has_prefix = matches!(it.scope, Some(Scope::Prefix(_)));
-            refuse_if(has_prefix && it.filter.is_some(), "`filter` needs `collection` instead of `prefix`")?;
             refuse_if(it.after.is_some() && it.cursor.is_some(), "`after` and `cursor` are both set; use one")?;
             check_position(it.after.as_ref())?;
+            check_position(it.until.as_ref())?;
         }
     }
     Ok(())

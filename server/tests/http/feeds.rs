@@ -143,7 +143,8 @@ fn an_event_of_another_log_is_refused_by_every_parameter_that_takes_one() {
         assert_refused(server.send("GET", CHANGES_PATH, &headers, b""));
     }
     let page = server.get(&format!("/v1/changes?cursor={}", event.id)).expect_json(200);
-    assert_eq!(page["events"].as_array().unwrap().len(), 3, "the feed of all has one order");
+    assert_eq!(page["events"][0]["removal"]["kind"], "drop");
+    assert_eq!(page["events"].as_array().unwrap().len(), 4, "the feed of all has one order");
 }
 
 #[test]
@@ -211,6 +212,7 @@ fn a_feed_reports_why_it_ends() {
     events.insert(doc! {}).unwrap();
     feed.next_event();
     server.db.drop_collection("events", false).unwrap();
+    assert_eq!(feed.next_event().name, "removal");
     let last = feed.next_event();
     assert_eq!((&*last.name, &last.data["code"]), ("error", &"collection_not_found".into()));
     assert_eq!(read_chunk(&mut feed.reader), Some(Vec::new()), "it ends whole");

@@ -112,12 +112,11 @@ fn a_position_of_a_dropped_collection_is_refused_in_its_successor() {
             assert_refused(events.revisions(*position, None));
             assert_refused(events.watch(*position));
         }
-        // A feed of all collections returns the new events after the old one.
-        let all = db
-            .changes("", Some(&cursor))
-            .expect("one order")
-            .map(|event| Ok(event?.into_record().unwrap()));
-        assert_eq!(keys(all), ["c", "d", "e"]);
+        // A feed of all collections returns the drops and the new records.
+        let all = db.changes("", Some(&cursor)).expect("one order");
+        let mut commits = blockdb::commits(all).map(|commit| commit.expect("a commit"));
+        assert!(commits.next().expect("the drop").removals[0].is_whole_collection());
+        assert_eq!(keys(commits.flat_map(|commit| commit.records).map(Ok)), ["c", "d", "e"]);
     }
 }
 

@@ -19,8 +19,8 @@ const WAITING_MODULES: &[&str] = &[
 /// Beginnings of the paths of other files that may sleep.
 const EXEMPT_PREFIXES: &[&str] = &[
     // Their clock is simulated or paused.
-    "server/src/grpc/feed.rs",
     "server/src/http/progress.rs",
+    "server/src/requests/feed.rs",
     "tests/runtime/",
     "tests/tests/cluster/",
     "tests/tests/groups/",

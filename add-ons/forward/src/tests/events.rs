@@ -73,7 +73,7 @@ fn the_notice_of_an_erasure_has_positions_and_only_keys_that_are_not_personal() 
 }
 
 #[test]
-fn a_database_that_signs_nothing_sends_a_notice_without_positions_and_warns() {
+fn a_database_that_signs_nothing_sends_a_whole_notice() {
     let mut fixture = Fixture::new();
     let options = fixture.options.clone().durability(blockdb::Durability::None);
     fixture.db = options.open("/unsigned").unwrap();
@@ -81,9 +81,9 @@ fn a_database_that_signs_nothing_sends_a_notice_without_positions_and_warns() {
     insert_keys(&events, &["a"]);
     erase(&events, &["a"]);
     fixture.run(&mut fixture.start(), 1);
-    let expected = json!({ "records": 1, "keys": [{ "key": "a", "revisions": [1] }] });
+    let expected =
+        json!({ "records": 1, "positions": [[1, 1]], "keys": [{ "key": "a", "revisions": [1] }] });
     assert_eq!(fixture.lines()[0]["erasure"], expected);
-    fixture.assert_note("has no positions");
 }
 
 #[test]

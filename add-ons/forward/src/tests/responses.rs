@@ -28,6 +28,7 @@ fn only_an_error_about_the_body_can_discard_an_event() {
         match status {
             200..300 => assert_eq!(outcome, accepted().0),
             400 | 413 | 422 => assert!(matches!(outcome, Outcome::Refused { .. })),
+            403 | 500 => assert!(matches!(outcome, Outcome::Erred { .. })),
             _ => assert!(matches!(outcome, Outcome::Failed { .. }), "{status}"),
         }
     }

@@ -4,7 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use blockdb::proof::VerifierKeys;
-use blockdb::{Code, Collection, ConnectOptions, Record, RequestId, Watch, doc};
+use blockdb::{
+    Code, Collection, ConnectOptions, FeedQuery, LogBound, Record, RequestId, Watch, doc,
+};
 use blockdb_test_support::threads::SetFlagOnDrop;
 use blockdb_test_support::wait;
 
@@ -246,4 +248,24 @@ fn transactions_that_have_used_a_moved_collection_end_with_conflict() {
     for name in ["a", "b", "c"] {
         assert_eq!(fixture.db.collection(name).count().unwrap(), 0);
     }
+}
+
+#[test]
+fn a_resumed_feed_has_the_drop_of_a_collection_whose_name_is_used_again() {
+    let fixture = MultiGroupCluster::start(&["other"]);
+    let db = &fixture.db;
+    // The old group may or may not have deleted its copy when the name is free again.
+    fixture.run_ok("create notes --group 1");
+    db.collection("notes").insert(("old", doc! { "n": 1 })).unwrap();
+    let cursor = db.changes("notes", None).unwrap().last().unwrap().unwrap().cursor;
+    db.drop_collection("notes", true).unwrap();
+    let notes = db.create_collection("notes", Default::default()).unwrap();
+    notes.insert_many([("new", doc! { "n": 1 }), ("left out", doc! { "n": 2 })]).unwrap();
+
+    let query = FeedQuery::prefix("notes").after(LogBound::parse(&cursor).unwrap());
+    let events = db.changes_with(&query.filter(doc! { "n": 1 }).unwrap()).unwrap();
+    let commits: Vec<_> = blockdb::commits(events).map(Result::unwrap).collect();
+    let [drop, batch] = &commits[..] else { panic!("{commits:?}") };
+    assert!(drop.removals[0].is_whole_collection());
+    assert_eq!(batch.records.iter().map(|it| &*it.key).collect::<Vec<_>>(), ["new"]);
 }

@@ -184,7 +184,10 @@ impl Life {
 
     fn lose_destination(&mut self) {
         let alert_count = |life: &Life| {
-            life.server.as_ref().unwrap().log().matches("the backup lacks the writes").count()
+            // A server that has just started may not have read its destination yet.
+            let texts = ["the backup lacks the writes", "the destination cannot be read"];
+            let log = life.server.as_ref().unwrap().log();
+            texts.iter().map(|text| log.matches(text).count()).sum::<usize>()
         };
         let earlier_count = alert_count(self);
         match &self.site.bucket {

@@ -127,8 +127,10 @@ fn without_a_marker_only_the_folder_that_has_made_the_backup_continues_it() {
 #[test]
 fn a_copy_does_not_continue_the_backup_that_its_original_has_made_by_hand() {
     let site = Site::with_folder();
-    site.run_ok("blockdb --db shop backup $PWD/weekly && cp -a shop copy");
-    site.run_refused("blockdb --db copy backup $PWD/weekly", "a clone or a snapshot");
+    site.run_ok("blockdb --db shop backup $PWD/weekly && cp -a shop clone");
+    site.run_ok(SWAP_MACHINES);
+    site.run_refused("blockdb --db shop backup $PWD/weekly", "a clone or a snapshot");
+    site.run_ok(SWAP_MACHINES);
     site.run_ok("blockdb --db shop backup $PWD/weekly");
 }
 

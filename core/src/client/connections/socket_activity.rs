@@ -33,6 +33,11 @@ impl Sockets {
         WatchedStream { stream, activity, registered_waker: None }
     }
 
+    /// Ends all of them. The next request opens a new one.
+    pub fn cut(&self) {
+        self.open().iter().for_each(|socket| socket.cut());
+    }
+
     pub(super) fn note_request(&self) {
         self.has_new_request.store(true, Ordering::Relaxed);
     }

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use blockdb_proto::v1;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::{Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
+use crate::client::connections::socket_activity::Sockets;
 use crate::client::routes::CallDestination;
 use crate::client::status::{error_from_grpc_status, is_server_error};
 use crate::client::transport::{
@@ -29,21 +30,27 @@ const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// A live feed without a message for this time has missed two heartbeats.
 const SILENCE_MAX: Duration = Duration::from_secs(40);
 
+/// The response of a feed.
+pub struct FeedStream {
+    messages: Streaming<v1::Events>,
+    /// The sockets of its connection.
+    sockets: Option<Arc<Sockets>>,
+}
+
 /// The stream of a feed, and its next message. The message is `None` at the end of the stream.
-pub type StreamAndMessage = (Streaming<v1::Events>, Option<v1::Events>);
+pub type StreamAndMessage = (FeedStream, Option<v1::Events>);
 
 /// Waits for the next message.
-pub async fn next_message(
-    mut stream: Streaming<v1::Events>,
-    is_live: bool,
-) -> Result<StreamAndMessage> {
+pub async fn next_message(mut stream: FeedStream, is_live: bool) -> Result<StreamAndMessage> {
     let silence_error = |_| {
+        // A proxy still answers the pings of this connection, so the next stream would use it too.
+        stream.sockets.iter().for_each(|sockets| sockets.cut());
         let detail = format!("the server has sent no heartbeat for {} s", SILENCE_MAX.as_secs());
         Error::new(Code::Unavailable, detail)
     };
     let message = match is_live {
-        true => timeout(SILENCE_MAX, stream.message()).await.map_err(silence_error)?,
-        false => stream.message().await,
+        true => timeout(SILENCE_MAX, stream.messages.message()).await.map_err(silence_error)?,
+        false => stream.messages.message().await,
     };
     Ok((stream, message.map_err(|status| error_from_grpc_status(&temporary_unless_own(status)))?))
 }
@@ -74,14 +81,18 @@ pub async fn open_stream(
         };
         let send = move |client| {
             let response = call(client);
-            async move { response.await.map_err(classify) }
+            async move {
+                let response: Response<_> = response.await.map_err(classify)?;
+                let sockets = response.extensions().get().cloned();
+                Ok(response.map(|messages| FeedStream { messages, sockets }))
+            }
         };
         let mut stream = transport.call(deadline, retry, &destination, send).await?;
         let first_message = match request.follow {
-            true => timeout_at(deadline, stream.message())
+            true => timeout_at(deadline, stream.messages.message())
                 .await
                 .map_err(|_| transport.timeout_error())?,
-            false => stream.message().await,
+            false => stream.messages.message().await,
         };
         let error = match first_message {
             Ok(None) if request.follow => truncated_response_error("the beginning of the feed"),

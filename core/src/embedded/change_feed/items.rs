@@ -259,6 +259,14 @@ impl DropFinder {
             || directory.is_some_and(|it| it.is_in_other_group(name))
     }
 
+    /// Whether the collection `id` is in another group, or this group has more than an unfinished copy of it.
+    fn still_exists(&self, name: &str, id: CollectionId) -> bool {
+        let placement = self.state.group_directory.as_ref().and_then(|it| it.placements.get(name));
+        let status = self.state.collections.get(&id).map(|view| view.descriptor.status);
+        placement.is_some_and(|it| it.id == id && it.group != 0)
+            || !matches!(status, None | Some(CollectionStatus::Moved | CollectionStatus::MovingIn))
+    }
+
     /// Feeds no longer ask the group of a dropped collection once its name is free. So this step repeats the drop.
     fn drop_in_other_group(&self, record: &Record) -> Result<Option<(RemovalKind, String)>> {
         let placement_in = |record: &Record| {
@@ -270,20 +278,15 @@ impl DropFinder {
         let is_selected_and_free = |(name, placement): &(String, Placement)| {
             placement.group == 0 && self.collections.contains(placement.id, name)
         };
-        let Some((name, Placement { id, .. })) = placement_in(record)?.filter(is_selected_and_free)
+        let Some((name, Placement { id, active_move, .. })) =
+            placement_in(record)?.filter(is_selected_and_free)
         else {
             return Ok(None);
         };
         let previous = self.previous_revision(record)?.as_ref().map(placement_in).transpose()?;
         let is_elsewhere = |placement: &Placement| placement.id == id && placement.group != 0;
-        // A move to group 0 and a restore write the same record.
-        let directory = self.state.group_directory.as_ref();
-        let is_kept = directory.and_then(|it| it.placements.get(&name)).is_some_and(is_elsewhere)
-            || self
-                .state
-                .collections
-                .get(&id)
-                .is_some_and(|it| it.descriptor.status != CollectionStatus::Moved);
+        // A move to group 0 and a restore also set the group to 0.
+        let is_kept = active_move.map_or_else(|| self.still_exists(&name, id), |it| it.to == 0);
         let was_elsewhere = previous.flatten().is_some_and(|(_, it)| is_elsewhere(&it));
         Ok((was_elsewhere && !is_kept).then_some((RemovalKind::Drop, name)))
     }

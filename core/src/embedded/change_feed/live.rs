@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use super::items::{ItemSelection, SelectedCollections};
-use super::{MergedItems, check_single_group};
+use super::{MergedItems, check_single_group, find_missed_drop};
 use crate::api::engine::{ChangeFeed, FeedProgress};
 use crate::api::feed::{Event, FeedQuery, FeedScope};
 use crate::api::feed_position::FeedPosition;
@@ -64,12 +64,22 @@ impl LiveFeed {
         let mut next_seqs = HashMap::new();
         let selection = match &query.scope {
             FeedScope::Collection(name) => {
-                let view = CollectionRef { database, name, actor: &None }.view()?;
                 let system_id = state.system_collection_id;
-                next_seqs.insert(system_id, state.collections[&system_id].end_seq);
-                let id = view.collection.id;
-                next_seqs.insert(id, validated_first_seq_after(database, &view, start, 0)?);
-                let collections = SelectedCollections::One { id, name: name.clone() };
+                let (collections, system_seq) =
+                    match (CollectionRef { database, name, actor: &None }).view() {
+                        Ok(view) => {
+                            let id = view.collection.id;
+                            next_seqs
+                                .insert(id, validated_first_seq_after(database, &view, start, 0)?);
+                            let collections = SelectedCollections::One { id, name: name.clone() };
+                            (collections, state.collections[&system_id].end_seq)
+                        }
+                        Err(error) => {
+                            find_missed_drop(&state, name, query.after, &error)?.ok_or(error)?
+                        }
+                    };
+                // The collection can be the system collection.
+                next_seqs.entry(system_id).or_insert(system_seq);
                 ItemSelection { collections, filter }
             }
             FeedScope::Prefix(prefix) => {

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use crate::api::engine::Events;
 use crate::api::feed::{FeedQuery, FeedScope};
 use crate::api::feed_position::FeedPosition;
-use crate::api::position::{LogBound, LogSpan};
+use crate::api::position::{LogBound, LogPosition, LogSpan};
 use crate::collection::name::is_reserved_name;
 use crate::database::Database;
 use crate::embedded::collection::CollectionRef;
@@ -64,9 +64,22 @@ pub fn changes(database: &Arc<Database>, query: &FeedQuery) -> Result<Events> {
     let items: PlacedItems = match scope {
         FeedScope::Collection(name) => {
             let span = LogSpan { after: *after, until: *until };
-            let (_, leaves) =
-                CollectionRef { database, name, actor: &None }.changes_with_view(span)?;
-            Box::new(log_items(leaves, filter)?)
+            match (CollectionRef { database, name, actor: &None }).changes_with_view(span) {
+                Ok((_, leaves)) => Box::new(log_items(leaves, filter)?),
+                Err(error) => {
+                    let state = database.shard.snapshot();
+                    let Some((collections, system_seq)) =
+                        find_missed_drop(&state, name, *after, &error)?
+                    else {
+                        return Err(error);
+                    };
+                    let system_view = &state.collections[&state.system_collection_id];
+                    let selection = ItemSelection { collections, filter };
+                    let drops =
+                        selection.items(&database.shard, &state, system_view, system_seq)?;
+                    Box::new(drops.chain([Err(error)]))
+                }
+            }
         }
         FeedScope::Prefix(prefix) => {
             let state = database.shard.snapshot();
@@ -102,6 +115,32 @@ pub fn items_after(
         }
     }
     MergedItems::new(streams)
+}
+
+/// Finds the collection `name` if it was dropped after the cursor `after`, and the next `seq` of the system collection. `error`
+/// is that of its lookup.
+fn find_missed_drop(
+    state: &ShardState,
+    name: &str,
+    after: LogBound,
+    error: &Error,
+) -> Result<Option<(SelectedCollections, u64)>> {
+    let position = match after {
+        _ if error.code() != Code::CollectionNotFound => return Ok(None),
+        LogBound::Event(position) => position,
+        LogBound::Record { time, .. } | LogBound::Place(LogPosition::Time(time)) => {
+            FeedPosition::at_time(time.micros())
+        }
+        LogBound::Open | LogBound::Place(LogPosition::Seq(_)) => return Ok(None),
+    };
+    let has_seen_it = |view: &&CollectionView| {
+        view.descriptor.name == name && view.descriptor.created_us <= position.time_us
+    };
+    let newest =
+        state.collections.values().filter(has_seen_it).max_by_key(|it| it.descriptor.created_us);
+    let Some(id) = newest.map(|view| view.collection.id) else { return Ok(None) };
+    let system_seq = position.next_seq_in(&state.collections[&state.system_collection_id])?;
+    Ok(Some((SelectedCollections::One { id, name: name.to_owned() }, system_seq)))
 }
 
 /// A feed of a prefix cannot continue in one group if there are others.

@@ -153,7 +153,7 @@ impl Life {
         assert_eq!(numbers(events.revisions(LogBound::Open, LogBound::Open).unwrap()), all);
         let feed = db.changes("events", None).unwrap();
         assert_eq!(
-            numbers(feed.map(|event| event.map(|it| it.into_record().unwrap()))),
+            numbers(feed.filter_map(|event| event.map(crate::Event::into_record).transpose())),
             all,
             "feed"
         );

@@ -31,6 +31,22 @@ class Changes[D = dict[str, Any]](Records[D, Record[D] | Removal]):
         builder.finish()
 
 
+class _LiveCommits[D]:
+    """Unlike a generator, it continues after a timeout or a cancellation."""
+
+    def __init__(self, watch: Watch[D], builder: CommitBuilder[D]) -> None:
+        self._watch = watch
+        self._builder = builder
+
+    def __aiter__(self) -> _LiveCommits[D]:
+        return self
+
+    async def __anext__(self) -> Commit[D]:
+        while (commit := self._builder.add(await anext(self._watch))) is None:
+            pass
+        return commit
+
+
 class Watch[D = dict[str, Any]]:
     """Like `blockdb.Watch`, for `async for`.
 
@@ -80,11 +96,9 @@ class Watch[D = dict[str, Any]]:
         self.cursor = item.cursor
         return item
 
-    async def commits(self) -> AsyncIterator[Commit[D]]:
+    def commits(self) -> AsyncIterator[Commit[D]]:
         """`blockdb.Watch.commits`"""
-        async for item in self:
-            if commit := self._commits.add(item):
-                yield commit
+        return _LiveCommits(self, self._commits)
 
     async def _read_page(self, feed: _native.Feed, wait_ms: int | None) -> bool:
         """Waits for items or a warning. Returns false after the timeout."""

@@ -90,7 +90,7 @@ class Records[D = dict[str, Any], T = Record[D]]:
         return repr(self._twin)
 
 
-class Query[D = dict[str, Any]](Records[D]):
+class Query[D = dict[str, Any]](Records[D, Record[D]]):
     """The records that match a filter. A slice of it is a query with `skip` and `limit`."""
 
     _twin: blockdb.records.Query[D]
@@ -106,7 +106,7 @@ class Query[D = dict[str, Any]](Records[D]):
         return part
 
 
-class TransactionScan[D = dict[str, Any]](Records[D], TransactionQuery):
+class TransactionScan[D = dict[str, Any]](Records[D, Record[D]], TransactionQuery):
     """The records of a scan within a transaction."""
 
 

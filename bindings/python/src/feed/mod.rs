@@ -1,5 +1,7 @@
 //! Change feeds.
 
+pub mod item;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -9,7 +11,7 @@ use pyo3::prelude::*;
 
 use crate::argument::Arg;
 use crate::error::OrRaise;
-use crate::feed_item::Item;
+use crate::feed::item::Item;
 use crate::fork::ProcessLocal;
 use crate::record::DocumentModel;
 use crate::wait::{CallMode, CallResult};
