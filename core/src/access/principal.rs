@@ -84,8 +84,12 @@ impl Principal {
     }
 
     /// Returns the longest common prefix of all collections below `prefix` in which the caller has `permission`. With
-    /// it, a feed does not read collections whose events it would discard.
-    pub fn narrowest_permitted_prefix(&self, permission: Permission, prefix: &str) -> String {
+    /// it, a feed does not read collections whose events it would discard. `None` if there can be no such collection.
+    pub fn narrowest_permitted_prefix(
+        &self,
+        permission: Permission,
+        prefix: &str,
+    ) -> Option<String> {
         let rights = self.rights.iter().filter(|right| right.permissions.has(permission));
         let texts = rights.map(|right| String::from(right.pattern.clone()));
         let prefixes = texts.filter_map(|text| {
@@ -96,11 +100,10 @@ impl Principal {
                 () => None,
             }
         });
-        let common = prefixes.reduce(|a, b| {
+        prefixes.reduce(|a, b| {
             let common_len = a.bytes().zip(b.bytes()).take_while(|(a, b)| a == b).count();
             // Names are ASCII, so every length is a boundary.
             a[..common_len].to_owned()
-        });
-        common.unwrap_or_else(|| prefix.to_owned())
+        })
     }
 }

@@ -362,6 +362,30 @@ fn a_revocation_ends_running_calls() {
 }
 
 #[test]
+fn a_feed_never_leaves_out_changes_silently_for_lack_of_a_right() {
+    let fixture = Fixture::new();
+    let allow_following = |pattern: &str| {
+        let on = CollectionPattern::parse(pattern).unwrap();
+        let grants = vec![Grant { may: vec![Permission::Follow], on }];
+        fixture
+            .db
+            .manage_access(&AccessRequest::SetRole { name: "copier".to_owned(), grants })
+            .unwrap();
+    };
+    allow_following("shop.*");
+    let users = fixture.db.create_collection("shop.users", Default::default()).unwrap();
+    let db = fixture.login(&fixture.create_token("ada", &["copier"], &[]));
+    assert_eq!(error_code(db.changes("bank.", None).map(drop)), Code::PermissionDenied);
+
+    let mut feed = db.watch("shop.", None).unwrap();
+    allow_following("shop.orders");
+    users.insert(doc! {}).unwrap();
+    assert_eq!(error_code(feed.next_within(Duration::ZERO)), Code::PermissionDenied);
+    allow_following("shop.*");
+    assert_eq!(error_code(feed.next_within(Duration::ZERO)), Code::PermissionDenied);
+}
+
+#[test]
 fn own_roles_have_the_permissions_that_they_list() {
     let fixture = Fixture::new();
     let grants = vec![

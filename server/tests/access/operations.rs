@@ -29,8 +29,8 @@ database.archive              - - - - - +
 database.erasures             - - - + - +
 database.run                  + + + + + +
 database.begin                + + + + + +
-database.changes              + + + + + +
-database.watch                + + + + + +
+database.changes              + + + - - -
+database.watch                + + + - - -
 database.verify               - - + - - -
 database.stats                - - - + - -
 database.backup               - - - + - -

@@ -242,6 +242,8 @@ impl Engine for AuthorizedEngine {
             feed: self.engine.watch(&FeedQuery { scope, ..query.clone() })?,
             guard: self.guard.clone(),
             database: self.database.clone(),
+            first_principal: self.guard.current_principal()?,
+            lost_collection: None,
         }))
     }
 
