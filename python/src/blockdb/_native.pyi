@@ -34,6 +34,7 @@ __all__ = [
     "OutputFile",
     "Pages",
     "Record",
+    "Removal",
     "ResultSet",
     "Transaction",
     "arrow_of",
