@@ -97,7 +97,7 @@ async function check() {
 
   assert.deepEqual(
     received.map((event) => JSON.parse(event.data)),
-    inserted,
+    inserted.map((record) => ({ ...record, ends_commit: true })),
   );
   assert.equal(followed.length, 2);
   assert.equal(followed[0]["last-event-id"], undefined);
