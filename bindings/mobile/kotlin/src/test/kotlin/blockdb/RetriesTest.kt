@@ -1,6 +1,7 @@
 package blockdb
 
 import kotlinx.coroutines.CompletableDeferred
+import kotlinx.coroutines.flow.single
 import kotlinx.coroutines.launch
 import kotlinx.coroutines.runBlocking
 import kotlinx.coroutines.withTimeout
@@ -130,7 +131,8 @@ class RetriesTest {
                         db.dropCollection("events")
                     }
                 }
-                assertEquals(cursor, error.cursor)
+                val drop = db.commits("events", after = cursor).single()
+                assertEquals(drop.cursor, error.cursor)
             }
         }
     }
