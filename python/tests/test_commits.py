@@ -3,12 +3,12 @@
 import asyncio
 import runpy
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
-from waiting import TIMEOUT
+from waiting import TIMEOUT, wait_until
 
 import blockdb
 from blockdb import aio
@@ -58,7 +58,13 @@ def test_a_filtered_feed_moves_its_cursor(db: blockdb.Database) -> None:
 
 def test_commits_continue_after_a_timeout(db: blockdb.Database) -> None:
     notes = db.create_collection("notes")
-    commits = notes.watch(timeout_ms=100).commits()
+
+    def begin() -> blockdb.Watch | None:
+        with suppress(blockdb.Timeout):
+            return notes.watch(timeout_ms=100)
+        return None
+
+    commits = wait_until("the feed has begun in time", begin).commits()
     with pytest.raises(blockdb.Timeout):
         next(commits)
     notes.insert({})

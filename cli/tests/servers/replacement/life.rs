@@ -193,7 +193,11 @@ impl Life {
         match &self.site.bucket {
             Some(bucket) => bucket.hold_uploads("shop/"),
             // A file in its place keeps the server from creating the folder again.
-            None => drop(self.site.run_ok("mv share away && touch share")),
+            None => {
+                drop(self.site.run_ok(
+                    "mv share away && until [ -f share ]; do rm -rf share; touch share; done",
+                ))
+            }
         }
         self.write();
         wait::until("the alert is raised", || alert_count(self) > earlier_count);
