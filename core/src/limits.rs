@@ -6,6 +6,9 @@ pub use blockdb_verifier::limits::*;
 /// Encoded bytes of one atomic batch or transaction. It is one log entry and is held in memory as a
 /// whole.
 pub const BATCH_BYTES_MAX: usize = 64 << 20;
+/// Values of a new document, with the names of its fields. Each needs up to 64 bytes when it is decoded. A document of
+/// the maximum size has room for 1.9 million numbers of 64 bits.
+pub const DOCUMENT_VALUES_MAX: usize = 2_000_000;
 /// Records of one atomic batch or transaction.
 pub const BATCH_RECORDS_MAX: usize = 100_000;
 /// The reason of an erasure. It stays in the log for ever.

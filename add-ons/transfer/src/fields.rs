@@ -53,7 +53,7 @@ pub fn sample_field_stats(collection: &Collection) -> Result<FieldStatsReport> {
             break;
         }
         (record_count, bytes) = (record_count + 1, bytes + document.as_bytes().len());
-        let _turn = supervision::admit_decoding(document.len_bytes())?;
+        let _memory = supervision::charge_decoding(document.as_bytes())?;
         visit_flattened_fields(&document.try_to_object()?, &mut Vec::new(), &mut |names, value| {
             let path = FieldPath::from_names(names).to_string();
             if stats_by_path.len() == FIELDS_MAX && !stats_by_path.contains_key(&path) {

@@ -9,9 +9,12 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes.
 
 mod machine;
+mod requests;
+mod routes;
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 
 use blockdb::{Db, doc};
 use blockdb_test_support::server::ServerProcess;
@@ -36,6 +39,13 @@ struct Scale {
 }
 
 impl Scale {
+    fn current() -> Scale {
+        match std::env::var_os("BLOCKDB_FULL") {
+            Some(_) => Scale { database_mib: 256, requests_mib: 256, factor: 4, has_cap: true },
+            None => Scale { database_mib: 32, requests_mib: 64, factor: 1, has_cap: false },
+        }
+    }
+
     fn formula_mib(&self) -> u64 {
         self.database_mib + PROCESS_MIB + self.requests_mib
     }
@@ -116,21 +126,31 @@ fn peak_mib(server: &ServerProcess) -> u64 {
     (kib("VmHWM:") - kib("RssFile:")) >> 10
 }
 
-/// Runs one round on a new server, and returns its highest memory.
-fn run_round(scale: &Scale, seed: u64, processors: u32) -> u64 {
-    let folder = tempfile::tempdir().unwrap();
+/// Starts a server with the settings of `scale`. The cap must be dropped after the server, because only an empty group
+/// can be removed.
+fn start_server(
+    folder: &Path,
+    scale: &Scale,
+    processors: u32,
+) -> (Option<MemoryCap>, ServerProcess) {
     let database_mb = scale.database_mib.to_string();
     let requests_bytes = (scale.requests_mib << 20).to_string();
-    let library = processors_library(folder.path(), processors);
+    let library = processors_library(folder, processors);
     let settings = [
         ("LD_PRELOAD", library.to_str().unwrap()),
         ("BLOCKDB_SERVER_MEMORY_MB", &database_mb[..]),
         ("BLOCKDB_LIMITS_BODIES_BYTES_MAX", &requests_bytes[..]),
     ];
-    // The cap is dropped after the server, because only an empty group can be removed.
     let cap = scale.has_cap.then(|| MemoryCap::new(scale.formula_mib()));
-    let server = ServerProcess::start_with_env(folder.path(), &[], &settings);
+    let server = ServerProcess::start_with_env(folder, &[], &settings);
     cap.iter().for_each(|cap| cap.add(server.id()));
+    (cap, server)
+}
+
+/// Runs one round on a new server, and returns its highest memory.
+fn run_round(scale: &Scale, seed: u64, processors: u32) -> u64 {
+    let folder = tempfile::tempdir().unwrap();
+    let (_cap, server) = start_server(folder.path(), scale, processors);
     let address = server.url.strip_prefix("http://").unwrap();
     let db = Db::connect(&server.url).unwrap();
     let create = |name| db.create_collection(name, Default::default()).unwrap();
@@ -174,10 +194,7 @@ fn run_round(scale: &Scale, seed: u64, processors: u32) -> u64 {
 
 #[test]
 fn no_mix_of_requests_takes_more_memory_than_the_formula() {
-    let scale = match std::env::var_os("BLOCKDB_FULL") {
-        Some(_) => Scale { database_mib: 256, requests_mib: 256, factor: 4, has_cap: true },
-        None => Scale { database_mib: 32, requests_mib: 64, factor: 1, has_cap: false },
-    };
+    let scale = Scale::current();
     let formula_mib = scale.formula_mib();
     let campaign = TestCampaign::begin("memory", "no_mix_of_requests", 1).in_package("blockdb-cli");
     campaign.run_rounds(|campaign, seed| {

@@ -9,9 +9,9 @@ use crate::api::find::Page;
 use crate::api::position::LogBound;
 use crate::document::{Document, DocumentRef, Timestamp};
 use crate::error::{Code, Error, Result};
-use crate::host::supervision;
 use crate::ledger::{BorrowedBody, BorrowedLeaf, LedgerBodySlot, StoredLeaf};
 use crate::proof::{Leaf, LeafKind};
+use crate::query::decoding::charge_decoding;
 pub(crate) use crate::query::source::format_transaction_id;
 use crate::query::{EncodedRecord, Projection, Provenance, TransactionId};
 use crate::transaction::FIRST_PROVISIONAL_SEQ;
@@ -83,7 +83,6 @@ impl Record {
         key: &str,
         leaf: StoredLeaf,
     ) -> Result<Option<Record>> {
-        supervision::count_document(leaf.body_len as usize)?;
         let is_record =
             leaf.kind == LeafKind::Record && leaf.key.as_deref() == Some(key.as_bytes());
         match leaf.body_slot {
@@ -115,7 +114,6 @@ impl Record {
     fn with_body(collection: &str, leaf: &BorrowedLeaf<'_>, body: Option<Bytes>) -> Result<Record> {
         // An erasure can have removed the key too.
         let body = body.ok_or_else(|| erased_error(leaf.seq))?;
-        supervision::count_document(body.len())?;
         let key = record_key(leaf)?;
         Ok(Record {
             collection: collection.to_owned(),
@@ -148,7 +146,7 @@ impl Record {
     /// Reduces the document to the fields of `projection`.
     pub(crate) fn project(mut self, projection: &Projection) -> Result<Record> {
         if !projection.is_all() {
-            let _turn = supervision::admit_decoding(self.document.len_bytes())?;
+            let _memory = charge_decoding(self.document.as_bytes())?;
             let projected = projection.apply(&self.document.try_to_object()?);
             self.document = Document::from_value(&projected)?;
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::database::groups::{LocalGroups, ParentGroup};
 use crate::database::other_groups::OtherGroups;
-use crate::database::{Database, mobile_app};
+use crate::database::{Database, full_disk};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::shard::Shard;
@@ -50,7 +50,7 @@ impl<'a> GroupHandle<'a> {
         self.check_open()?;
         match self.shard.env.read_only {
             true if self.is_disk_full => {
-                Err(Error::new(Code::StorageFull, mobile_app::DISK_FULL_MESSAGE))
+                Err(Error::new(Code::StorageFull, full_disk::DISK_FULL_MESSAGE))
             }
             true => Err(Error::new(Code::ReadOnly, "the database was opened read-only")),
             false => Ok(()),

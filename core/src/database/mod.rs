@@ -21,6 +21,7 @@ mod collection_declaration;
 pub mod definitions;
 pub mod encrypt;
 pub(crate) mod folder_lock;
+mod full_disk;
 pub(crate) mod groups;
 pub(crate) mod handle;
 pub(crate) mod hosted;
@@ -286,8 +287,13 @@ impl Database {
         self.shard.removal_queue.complete_all_removals(&self.shard)?;
         options.retention_after_restore.apply(&self.shard)?;
         self.keys().open(options)?;
-        if let Some(reserve) = env.disk_reserve.as_ref().filter(|_| self.group_zero.is_none()) {
-            reserve.finish_opening()?;
+        if let Some(reserve) = &env.disk_reserve {
+            for view in self.shard.snapshot().collections.values() {
+                reserve.cover_file(view.collection.ledger.segment_bytes_bound());
+            }
+            if self.group_zero.is_none() {
+                reserve.finish_opening()?;
+            }
         }
         // Start the background jobs.
         if self.archive().is_used() {

@@ -288,8 +288,7 @@ impl Options {
     pub fn open_database(&self, dir: &Path) -> Result<Arc<Database>> {
         match is_in_memory(dir) {
             true => self.open_in_memory(),
-            false if self.is_mobile_app => self.open_or_read_only_if_full(dir),
-            false => Database::open(dir, self),
+            false => self.open_or_read_only_if_full(dir),
         }
     }
 }

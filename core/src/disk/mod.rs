@@ -12,6 +12,7 @@ pub mod compression;
 pub mod damage;
 pub mod encryption;
 pub mod fields;
+pub(crate) mod free_space;
 pub mod header;
 pub mod if_exists;
 #[cfg(any(not(unix), test))]

@@ -30,7 +30,8 @@ use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::embedded::collection::CollectionRef;
 use crate::error::{BulkStop, Code, Error, Reason, Result};
 use crate::host::BackgroundMode;
-use crate::host::supervision::{self, MemoryReservation};
+use crate::host::memory::MemoryReservation;
+use crate::host::supervision;
 use crate::host::threads::spawn_error;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::shard::metrics::CountedOp;
@@ -98,7 +99,7 @@ impl BatchMeta {
     /// Whether the batch has to be committed before the next one is read: its source has paused, or memory is
     /// short.
     fn must_finish_first(&self) -> bool {
-        self.ends_in_pause || self.is_refused_memory || self.reservation.is_overdrawn()
+        self.ends_in_pause || self.is_refused_memory || self.reservation.is_scarce()
     }
 
     /// True if an item that was rejected during preparation ends the call.

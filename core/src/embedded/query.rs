@@ -11,8 +11,8 @@ use crate::embedded::collection::CollectionRef;
 use crate::embedded::soft_delete::SoftDeleteFilter;
 use crate::error::{Error, Result};
 use crate::followed::query_warnings::check_coverage;
+use crate::host::memory::{BODY_COPIES, FREE_BODY_BYTES, MemoryReservation};
 use crate::host::non_blocking::{self, NON_BLOCKING_RECORDS_MAX};
-use crate::host::supervision::MemoryReservation;
 use crate::limits::PAGE_BYTES_MAX;
 use crate::query::skipped_values::WarningProbe;
 use crate::query::{
@@ -156,6 +156,7 @@ pub fn page(
     let bytes_max = query.page_bytes_max.unwrap_or(usize::MAX);
     let mut records = Vec::new();
     let mut bytes = 0;
+    let mut uncharged_bytes = 0;
     let mut memory = MemoryReservation::default();
     let mut has_more = false;
     for record in results.by_ref() {
@@ -167,8 +168,11 @@ pub fn page(
             break;
         }
         bytes += length;
-        // A server also needs the page as a response, which it builds from a copy of each record.
-        memory.grow_to(3 * bytes as u64)?;
+        // A large document has its own charge.
+        if length <= FREE_BODY_BYTES {
+            uncharged_bytes += length as u64;
+            memory.grow_to(BODY_COPIES * uncharged_bytes)?;
+        }
         records.push(record);
     }
     memory.keep_for_result();

@@ -10,6 +10,7 @@ pub mod call_timeout;
 pub mod cancel;
 pub mod key_generator;
 pub mod locks;
+pub mod memory;
 pub mod non_blocking;
 pub mod parallel;
 pub mod real;

@@ -17,7 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{Scope, ScopedJoinHandle};
 
-use super::supervision::{self, DecodingTurn, HelperPermit, Supervisor};
+use super::memory::{Charging, MemoryCharge, MemoryClaim};
+use super::supervision::{self, HelperPermit, Supervisor};
 use super::threads::RealThreads;
 use super::{BackgroundMode, Host, ThreadSpawner, archive_bypass, non_blocking};
 use crate::error::{Code, Error, Result};
@@ -185,6 +186,7 @@ impl Workers {
                 None => None,
             };
             let tenant = supervision::tenant();
+            let charging = Charging::current();
             let body = move || {
                 let _stop = StopOnPanic(job);
                 let task_end_index = job.task_end_index.clone();
@@ -194,7 +196,10 @@ impl Workers {
                     task_end_index,
                     current_task: AtomicUsize::new(0),
                 });
-                supervision::with_supervisor(helper.clone(), || helper_body(&helper));
+                supervision::with_supervisor(helper.clone(), || {
+                    charging.keep();
+                    helper_body(&helper);
+                });
                 job.helper_count.fetch_sub(1, Ordering::AcqRel);
             };
             job.helper_count.fetch_add(1, Ordering::AcqRel);
@@ -281,7 +286,6 @@ impl Drop for StopOnPanic<'_> {
 }
 
 /// Supervises the tasks of a helper. It has no spare permits, so a job inside such a task starts no further threads.
-/// It never waits for memory, because the caller reserves that for the whole job.
 struct HelperSupervisor {
     /// `None` if the caller has no supervisor.
     permit: Option<Box<dyn HelperPermit>>,
@@ -317,8 +321,8 @@ impl Supervisor for HelperSupervisor {
 
     fn release_cpu_permit(&self) {}
 
-    fn admit_decoding(&self, bytes: u64) -> Result<Option<DecodingTurn>> {
-        self.permit.as_ref().map_or(Ok(None), |permit| permit.admit_decoding(bytes))
+    fn charge_memory(&self, bytes: u64, claim: MemoryClaim) -> Result<Option<MemoryCharge>> {
+        self.permit.as_ref().map_or(Ok(None), |permit| permit.charge_memory(bytes, claim))
     }
 
     fn tenant(&self) -> Option<Arc<str>> {

@@ -2,25 +2,18 @@
 //! records. So they end when their client disconnects, and those of one client leave time for others. Without a
 //! supervisor, as in embedded use, operations always continue.
 
-use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::document::Value;
 use crate::error::Result;
+use crate::host::memory::{Charging, MemoryCharge, MemoryClaim};
 use crate::host::non_blocking::{self, NON_BLOCKING_BYTES_MAX};
 
 /// Steps between two calls of [`Supervisor::check_cancelled`]. A step reads a record or an index entry.
 const STEPS_PER_CHECK: u32 = 64;
 /// Converting a document of this size takes about a millisecond.
 const SLOW_CONVERSION_BYTES: usize = 128 << 10;
-/// Memory is reserved in steps of this size. An operation that needs less reserves none.
-pub const MEMORY_STEP_BYTES: u64 = 1 << 20;
-/// A smaller document needs less than a step of memory, together with its frames and its JSON.
-const COUNTED_DOCUMENT_BYTES: usize = 256 << 10;
-/// The memory of a decoded document for each of its bytes, in the worst case. An encoded value can have a single byte.
-const DECODED_BYTES_PER_BYTE: u64 = size_of::<Value>() as u64;
 
 /// Supervises the operation on the current thread.
 pub trait Supervisor {
@@ -42,23 +35,15 @@ pub trait Supervisor {
     }
     /// Called before the thread waits for something. Other operations can use the processor meanwhile.
     fn release_cpu_permit(&self);
-    /// Called before the thread waits for a key lock. The holder of that lock may need memory to finish.
-    fn begin_lock_wait(&self) {
-        self.release_cpu_permit();
-    }
-    /// Waits for a permit to use `bytes` more of memory. It is returned when all clones are dropped.
-    fn acquire_memory(&self, _bytes: u64) -> Result<MemoryPermit> {
-        Ok(MemoryPermit::Unlimited)
-    }
-    /// Keeps `memory` until the operation ends, or until the next call of this method.
-    fn keep_memory(&self, _memory: MemoryReservation) {}
-    /// Called when the operation has read a large document. It may read further ones of this size until its end.
-    fn count_document(&self, _bytes: u64) -> Result<()> {
-        Ok(())
-    }
-    /// Waits until a document that may need `bytes` can be decoded.
-    fn admit_decoding(&self, _bytes: u64) -> Result<Option<DecodingTurn>> {
+    /// Charges `bytes` to the budget, if there is one. Only [`MemoryClaim::Work`] waits for room.
+    fn charge_memory(&self, _bytes: u64, _claim: MemoryClaim) -> Result<Option<MemoryCharge>> {
         Ok(None)
+    }
+    /// Keeps `charges` until the result of the operation is sent, or until the next call of this method.
+    fn keep_memory(&self, _charges: Vec<MemoryCharge>) {}
+    /// Whether it keeps such charges.
+    fn keeps_memory(&self) -> bool {
+        false
     }
     /// The tenant whose share the operation uses, if it has one.
     fn tenant(&self) -> Option<Arc<str>> {
@@ -80,24 +65,10 @@ pub trait HelperPermit: Send {
     fn is_contended(&self) -> bool;
     /// See [`Supervisor::check_caller_connected`].
     fn check_caller(&self) -> Result<()>;
-    /// See [`Supervisor::admit_decoding`].
-    fn admit_decoding(&self, _bytes: u64) -> Result<Option<DecodingTurn>> {
+    /// See [`Supervisor::charge_memory`].
+    fn charge_memory(&self, _bytes: u64, _claim: MemoryClaim) -> Result<Option<MemoryCharge>> {
         Ok(None)
     }
-}
-
-/// Lets a thread hold a large document in decoded form, until it is dropped.
-pub type DecodingTurn = Box<dyn Any>;
-
-/// A permit to use memory.
-#[derive(Clone)]
-pub enum MemoryPermit {
-    /// For the bytes that the operation has asked for.
-    Bytes(Arc<dyn Any + Send + Sync>),
-    /// For any amount, because the budget is full. Other operations wait for this permit.
-    Overdraft(Arc<dyn Any + Send + Sync>),
-    /// There is no budget.
-    Unlimited,
 }
 
 thread_local! {
@@ -114,6 +85,7 @@ pub fn with_supervisor<T>(supervisor: Rc<dyn Supervisor>, run: impl FnOnce() -> 
         supervisor: SUPERVISOR.replace(Some(supervisor)),
         ignores_disconnect: IGNORES_DISCONNECT.replace(false),
     };
+    let _charging = Charging::reset();
     run()
 }
 
@@ -162,27 +134,6 @@ pub fn begin_json_conversion(bytes: usize) -> Result<()> {
     if bytes > SLOW_CONVERSION_BYTES { admit_long_work() } else { Ok(()) }
 }
 
-/// Must be called when a document of `bytes` bytes was read. May wait like [`MemoryReservation::grow_to`].
-#[inline]
-pub(crate) fn count_document(bytes: usize) -> Result<()> {
-    if bytes <= COUNTED_DOCUMENT_BYTES {
-        return Ok(());
-    }
-    non_blocking::check_may_block()?;
-    supervisor().map_or(Ok(()), |supervisor| supervisor.count_document(bytes as u64))
-}
-
-/// Must be called before a document of `bytes` bytes is decoded, wholly or in part. Large documents take turns. Until it
-/// drops the result, the thread must not wait for a client, a key lock, memory or another turn.
-#[inline]
-pub fn admit_decoding(bytes: usize) -> Result<Option<DecodingTurn>> {
-    let decoded_bytes = DECODED_BYTES_PER_BYTE * bytes as u64;
-    if decoded_bytes <= MEMORY_STEP_BYTES {
-        return Ok(None);
-    }
-    supervisor().map_or(Ok(None), |supervisor| supervisor.admit_decoding(decoded_bytes))
-}
-
 /// Must be called before work that takes long and does not call [`check_cancelled`].
 pub fn admit_long_work() -> Result<()> {
     supervisor().map_or(Ok(()), |supervisor| supervisor.admit_long_work())
@@ -212,73 +163,25 @@ pub fn release_cpu_permit() {
     }
 }
 
-/// Like [`release_cpu_permit`], before a wait for a key lock.
-pub(crate) fn begin_lock_wait() {
-    if let Some(supervisor) = supervisor() {
-        supervisor.begin_lock_wait();
-    }
-}
-
 /// The tenant of the operation on the current thread. Work that other nodes do for it uses the share of this tenant
 /// there.
 pub fn tenant() -> Option<Arc<str>> {
     supervisor()?.tenant()
 }
 
+/// Whether the operation has just read a large document or page, whose copies its charge covers.
+pub fn keeps_memory() -> bool {
+    supervisor().is_some_and(|supervisor| supervisor.keeps_memory())
+}
+
+/// Whether the operation on the current thread runs in a server.
+pub(crate) fn is_supervised() -> bool {
+    SUPERVISOR.with_borrow(Option::is_some)
+}
+
 pub(super) fn supervisor() -> Option<Rc<dyn Supervisor>> {
     // The clone allows the supervisor to run operations itself.
     SUPERVISOR.with_borrow(Clone::clone)
-}
-
-/// The memory of an operation, as a part of its server's budget. Dropping this releases it.
-#[derive(Clone, Default)]
-pub struct MemoryReservation {
-    permits: Vec<MemoryPermit>,
-    /// The memory that `permits` allow.
-    reserved_bytes: u64,
-}
-
-impl MemoryReservation {
-    /// Must be called when the operation uses `bytes` in total. May wait for other operations, so the thread must hold
-    /// no mutex. Fails with `rate_limited` if the server has no room for a long time.
-    #[inline]
-    pub fn grow_to(&mut self, bytes: u64) -> Result<()> {
-        if bytes > self.reserved_bytes.max(MEMORY_STEP_BYTES) {
-            self.reserve(bytes)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Whether other operations wait until this reservation is dropped. An operation that can finish a part of its
-    /// work should then do so, before it begins the next part.
-    pub fn is_overdrawn(&self) -> bool {
-        matches!(self.permits.last(), Some(MemoryPermit::Overdraft(_)))
-    }
-
-    /// Keeps the memory for the result of the operation, which its server still has to convert.
-    pub(crate) fn keep_for_result(self) {
-        if let Some(supervisor) = supervisor().filter(|_| !self.permits.is_empty()) {
-            supervisor.keep_memory(self);
-        }
-    }
-
-    fn reserve(&mut self, bytes: u64) -> Result<()> {
-        let bytes = bytes.checked_next_multiple_of(MEMORY_STEP_BYTES).unwrap_or(u64::MAX);
-        let permit = match supervisor() {
-            Some(supervisor) => supervisor.acquire_memory(bytes - self.reserved_bytes)?,
-            None => MemoryPermit::Unlimited,
-        };
-        if let MemoryPermit::Bytes(_) = permit {
-            self.reserved_bytes = bytes;
-        } else {
-            // The new permit also covers the bytes of the earlier ones.
-            self.permits.clear();
-            self.reserved_bytes = u64::MAX;
-        }
-        self.permits.push(permit);
-        Ok(())
-    }
 }
 
 /// Sets the earlier state again, also after a panic.
@@ -300,13 +203,12 @@ mod tests {
     use super::*;
     use crate::{Code, Db, Error, InsertMany, doc};
 
-    /// Allows `remaining_checks` checks, and permits for 4 MiB of memory.
+    /// Allows `remaining_checks` checks.
     #[derive(Default)]
     struct CountingSupervisor {
         remaining_checks: Cell<u32>,
         /// Number of parts that may be written.
         remaining_writes: Cell<u32>,
-        requested_bytes: Cell<u64>,
         is_disconnected: bool,
     }
 
@@ -334,14 +236,6 @@ mod tests {
         }
 
         fn release_cpu_permit(&self) {}
-
-        fn acquire_memory(&self, bytes: u64) -> Result<MemoryPermit> {
-            self.requested_bytes.set(self.requested_bytes.get() + bytes);
-            Ok(match self.requested_bytes.get() <= 4 << 20 {
-                true => MemoryPermit::Bytes(Arc::new(())),
-                false => MemoryPermit::Overdraft(Arc::new(())),
-            })
-        }
     }
 
     #[test]
@@ -355,41 +249,6 @@ mod tests {
         let step_count = with_supervisor(supervisor, steps);
         assert!((3 * STEPS_PER_CHECK..=4 * STEPS_PER_CHECK).contains(&step_count), "{step_count}");
         assert_eq!(steps(), 10 * STEPS_PER_CHECK);
-    }
-
-    #[test]
-    fn an_operation_reserves_its_memory_in_steps_until_it_gets_the_overdraft() {
-        const MIB: u64 = 1 << 20;
-        let supervisor = Rc::new(CountingSupervisor::default());
-        with_supervisor(supervisor.clone(), || {
-            let mut memory = MemoryReservation::default();
-            for (bytes, requested_mib) in
-                [(MIB, 0), (MIB + 1, 2), (2 * MIB, 2), (4 * MIB, 4), (5 * MIB, 5), (1 << 40, 5)]
-            {
-                memory.grow_to(bytes).unwrap();
-                assert_eq!(supervisor.requested_bytes.get(), requested_mib * MIB, "{bytes}");
-                assert_eq!(memory.is_overdrawn(), requested_mib == 5, "{bytes}");
-            }
-        });
-    }
-
-    #[test]
-    fn an_import_with_the_overdraft_commits_each_batch_before_it_reads_the_next() {
-        let (db, _dir) = open_temp_db();
-        let events = db.create_collection("events", Default::default()).unwrap();
-        let supervisor = CountingSupervisor {
-            remaining_checks: Cell::new(u32::MAX),
-            remaining_writes: Cell::new(u32::MAX),
-            requested_bytes: Cell::new(1 << 30),
-            ..CountingSupervisor::default()
-        };
-        let items = (0..4).map(|number| {
-            assert_eq!(events.count().unwrap(), number);
-            doc! { "text": "x".repeat(2 << 20) }
-        });
-        let options = InsertMany { batch: 1, ..InsertMany::default() };
-        let insert = || events.insert_many_with(items, options, &mut |_, _| {});
-        assert_eq!(with_supervisor(Rc::new(supervisor), insert).unwrap().inserted, 4);
     }
 
     fn open_temp_db() -> (Db, tempfile::TempDir) {

@@ -343,6 +343,16 @@ impl Ledger {
         LedgerTiles { files: self.files.clone(), size: self.position().end_seq }
     }
 
+    /// The size that its files do not exceed, unless a single block is larger. This reads no file.
+    pub fn segment_bytes_bound(&self) -> u64 {
+        let end = self.position();
+        let finished_bytes = match end.segment_number {
+            0 | 1 => 0,
+            number => self.files.options().segment_bytes_max(number - 1),
+        };
+        finished_bytes.max(end.offset)
+    }
+
     /// Length of all segments, stubs and tiles. Unreadable files count as empty.
     pub fn bytes_on_disk(&self) -> u64 {
         let view = self.files.indexed_view().unwrap_or_else(|_| self.files.current_view());

@@ -24,8 +24,8 @@ use super::read::buffered_file::{FileWindow, STREAM_READ_BYTES};
 use super::{Ledger, StoredLeaf};
 use crate::error::Result;
 use crate::host::cancel::Cancellation;
+use crate::host::memory::MemoryReservation;
 use crate::host::parallel::Workers;
-use crate::host::supervision::MemoryReservation;
 use crate::proof::{Frontier, Hash};
 use chain::{ChainChecker, VerifyStart};
 use walk::{BlockJob, BlockWalker};
@@ -144,12 +144,12 @@ pub fn verify(
             let mut in_flight_bytes = VecDeque::new();
             let mut memory = MemoryReservation::default();
             loop {
-                // A verification takes long, so it returns the overdraft after the blocks that it has begun.
-                if memory.is_overdrawn() && pipeline.is_empty() {
+                // A verification takes long, so it returns scarce memory after the blocks that it has begun.
+                if memory.is_scarce() && pipeline.is_empty() {
                     memory = MemoryReservation::default();
                 }
                 while pipeline.has_capacity()
-                    && !memory.is_overdrawn()
+                    && !memory.is_scarce()
                     && in_flight_bytes.iter().sum::<u64>() < IN_FLIGHT_BYTES_MAX
                     && let Some(job) = walker.next(on_fault)?
                 {

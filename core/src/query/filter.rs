@@ -23,6 +23,7 @@ mod time_conditions;
 pub(super) mod type_mismatch;
 
 pub(crate) use coercion::is_same_in_other_notation;
+pub(super) use encoded::count_values;
 
 use std::cmp::Ordering;
 use std::sync::Arc;

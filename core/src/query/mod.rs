@@ -35,6 +35,7 @@ mod byte_set;
 pub(crate) mod cidr;
 pub mod column;
 pub mod cursor;
+pub(crate) mod decoding;
 mod event_time;
 pub mod filter;
 pub mod index_key;

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
+use crate::host::memory::Charging;
 use crate::host::sync::RwLockReadGuard;
 use crate::host::{archive_bypass, suspension};
 use crate::ledger::LedgerBodySlot;
@@ -88,6 +89,7 @@ pub fn erase(
     let collection = &view.collection;
     // The permit must be taken before the state is read (`shard/epoch.rs`).
     let permit = shard.write_permit()?;
+    let _charging = Charging::UnderLock.enter();
     let mut lock_owner = locks.new_owner();
     let deadline = locks.deadline_in_ms(LOCK_WAIT_MS_MAX);
     let find_records = || {

@@ -3,6 +3,7 @@
 //! inserts of a server.
 
 use crate::error::{Code, Error, Result};
+use crate::host::memory::Charging;
 use crate::host::{archive_bypass, suspension};
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
 use crate::lsm::TableHit;
@@ -186,6 +187,7 @@ impl WritePolicy {
         let permit = shard.write_permit()?;
         let may_replace = precondition != KeyPrecondition::MustNotExist;
         let admission = WriteAdmission { shard, collection, name, may_replace, lock_timeout_ms };
+        let _charging = Charging::UnderLock.enter();
         let mut collection_lock_releases = 0;
         loop {
             // Take the locks, and try to check the items without the archive.

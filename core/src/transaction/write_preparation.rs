@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use crate::document::Document;
 use crate::error::{Error, Result};
-use crate::host::{supervision, suspension};
+use crate::host::suspension;
+use crate::query::decoding::charge_decoding;
 use crate::shard::Shard;
 use crate::shard::entry::Actor;
 use crate::shard::open_collection::{CompiledSchema, OpenCollection};
@@ -134,8 +135,7 @@ pub(super) fn prepare_record(
     salt: [u8; 16],
 ) -> Result<PreparedRecord> {
     let is_decoded = schema_snapshot.schema.is_some() || !schema_snapshot.indexes.is_empty();
-    let decoded_bytes = if is_decoded { item.document.len_bytes() } else { 0 };
-    let _turn = supervision::admit_decoding(decoded_bytes)?;
+    let _memory = is_decoded.then(|| charge_decoding(item.document.as_bytes())).transpose()?;
     let mut schema_version = 0;
     if let Some(schema) = &schema_snapshot.schema {
         let validation_result = schema.schema.validate_and_fill_defaults(item.document.clone());

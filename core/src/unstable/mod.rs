@@ -110,10 +110,11 @@ pub mod local_clients {
 pub mod limits {
     pub use crate::limits::{
         ARGUMENT_VALUES_MAX, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, COLLECTION_NAME_BYTES_MAX,
-        DECIMAL_TEXT_BYTES_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX, ERASURE_WAIT_S_DEFAULT,
-        FIELD_PATH_BYTES_MAX, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, NOTE_BYTES_MAX, PAGE_BYTES_MAX,
-        PAGE_RECORDS_MAX, PROJECTION_FIELDS_MAX, PROPOSAL_WAIT_MS_MAX, REQUEST_NAME_BYTES_MAX,
-        RESPONSE_BYTES_MAX, SORT_FIELDS_MAX, TRANSACTION_MS_MAX,
+        DECIMAL_TEXT_BYTES_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX, DOCUMENT_VALUES_MAX,
+        ERASURE_WAIT_S_DEFAULT, FIELD_PATH_BYTES_MAX, KEY_BYTES_MAX, MESSAGE_BYTES_MAX,
+        NOTE_BYTES_MAX, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, PROJECTION_FIELDS_MAX,
+        PROPOSAL_WAIT_MS_MAX, REQUEST_NAME_BYTES_MAX, RESPONSE_BYTES_MAX, SORT_FIELDS_MAX,
+        TRANSACTION_MS_MAX,
     };
 }
 
@@ -121,16 +122,19 @@ pub mod limits {
 pub mod supervision {
     pub use crate::host::batch_delay::wait_for_batch;
     pub use crate::host::call_timeout::with_lock_timeout;
+    pub use crate::host::memory::{
+        MEMORY_STEP_BYTES, MemoryCharge, MemoryClaim, MemoryReservation,
+    };
     pub use crate::host::non_blocking::{
         NON_BLOCKING_BYTES_MAX, NON_BLOCKING_RECORDS_MAX, try_non_blocking,
     };
     pub use crate::host::supervision::{
-        CallerCheck, DecodingTurn, HelperPermit, MEMORY_STEP_BYTES, MemoryPermit,
-        MemoryReservation, Supervisor, admit_decoding, admit_long_work, begin_json_conversion,
-        check_caller_connected, check_cancelled, check_cancelled_now, release_cpu_permit,
-        with_supervisor,
+        CallerCheck, HelperPermit, Supervisor, admit_long_work, begin_json_conversion,
+        check_caller_connected, check_cancelled, check_cancelled_now, keeps_memory,
+        release_cpu_permit, with_supervisor,
     };
     pub use crate::host::suspension::{BlockingLimit, ResumableCall};
+    pub use crate::query::decoding::charge_decoding;
 }
 
 /// Files, clocks, random numbers and threads, which tests can simulate.

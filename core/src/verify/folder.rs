@@ -139,7 +139,8 @@ impl Verification<'_> {
             crate::archive::OWNERSHIP_CLAIMS_FILE,
             crate::archive::ARCHIVE_SETTINGS_FILE,
             crate::archive::RESERVED_SPACE_FILE,
-            crate::disk::reserve::RESERVE_FILE,
+            crate::disk::reserve::RESERVE_DIR,
+            crate::disk::reserve::SINGLE_RESERVE_FILE,
         ];
         let Some(entries) = if_exists(self.shard.env.host.vfs.list(dir)).during("list", dir)?
         else {

@@ -248,8 +248,13 @@ impl WalWriter {
         // The file is cut after this frame, so it needs no zeros ahead.
         self.write_padded(&mut end_frame, 0, Ok(()))?;
         self.sync()?;
-        let result = self.live_segment.file.set_len(self.live_segment.end_offset);
-        result.map_err(|cause| self.folder.sync_state.poison("cut", &self.live_segment.path, cause))
+        match self.live_segment.file.set_len(self.live_segment.end_offset) {
+            // The segment is complete and synced. A power loss could leave its zeros too.
+            Err(cause) if is_disk_full(&cause) => Ok(()),
+            result => result.map_err(|cause| {
+                self.folder.sync_state.poison("cut", &self.live_segment.path, cause)
+            }),
+        }
     }
 
     /// Writes complete frames at the end of the live segment, padded with zeros to the end of the

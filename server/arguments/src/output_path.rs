@@ -21,7 +21,7 @@ const DATABASE_ENTRY_NAMES: [&str; 14] = [
     "groups",
     "log",
     "raft",
-    "reserve",
+    "reserved",
     "shard",
 ];
 /// The ending of a file while the database replaces it.

@@ -325,8 +325,8 @@ settings! {
         live header_bytes_max: u32 = 16 << 10;
         /// Size of a JSON body in bytes, also after decompression. Values above 67108864 (64 MiB) act like this one.
         live body_bytes_max: u32 = BODY_BYTES_MAX;
-        /// Memory for all requests in progress in bytes: their bodies, streams, sorts, groups, batches and large responses.
-        /// A value below 67108864 (64 MiB) limits only the bodies.
+        /// Memory for all requests in progress in bytes: their bodies, documents, sorts, groups, open transactions and
+        /// large responses. A value below 67108864 (64 MiB) counts as this one, but still limits each body.
         live bodies_bytes_max: u32 = 256 << 20;
         /// Calls that run in the database at the same time.
         live calls_max: u32 = 64;

@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 
 use crate::app::App;
 use crate::grpc::message_limits::MessageBatcher;
-use crate::requests::admission::memory::MemoryUse;
+use crate::requests::admission::PermitKind;
 use crate::requests::stream::ChunkSender;
 use crate::requests::transactions::TransactionInUse;
 
@@ -134,7 +134,7 @@ pub async fn run_streaming<T: Send + 'static>(
     produce: impl FnOnce(&App, &ChunkSender<T>) -> Result<()> + Send + 'static,
 ) -> GrpcResult<ResponseStream<T>> {
     let permit =
-        app.admit_stream(MemoryUse::Download).await.map_err(|error| status_from_error(&error))?;
+        app.admit_stream(PermitKind::Download).await.map_err(|error| status_from_error(&error))?;
     // With `true`, `produce` is cancelled if the client disconnects.
     Ok(Response::new(into_response_stream(app.stream_with_permit(permit, true, produce))))
 }
@@ -145,7 +145,7 @@ pub async fn run_streaming_uncancellable<T: Send + 'static>(
     produce: impl FnOnce(&App, &ChunkSender<T>) -> Result<()> + Send + 'static,
 ) -> GrpcResult<ResponseStream<T>> {
     let permit =
-        app.admit_stream(MemoryUse::Import).await.map_err(|error| status_from_error(&error))?;
+        app.admit_stream(PermitKind::Import).await.map_err(|error| status_from_error(&error))?;
     Ok(Response::new(into_response_stream(app.stream_with_permit(permit, false, produce))))
 }
 

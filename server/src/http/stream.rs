@@ -16,7 +16,7 @@ use super::call::HttpCall;
 use super::response::{JSON, NDJSON, with_media_type};
 use super::route::HttpResult;
 use crate::app::App;
-use crate::requests::admission::memory::MemoryUse;
+use crate::requests::admission::PermitKind;
 use crate::requests::stream::ChunkSender;
 
 /// Lines are collected up to this size before they are sent.
@@ -71,12 +71,12 @@ where
         }
         // The other parts usually come from a page, which is in memory as a whole.
         let bytes = text.capacity() + PAGE_BYTES_MAX;
-        Ok((text, Some((parts, app.caller_permits().memory().count_output(bytes as u64)))))
+        Ok((text, Some((parts, app.caller_permits().memory().count(bytes as u64)))))
     };
     let (text, rest) = call.run(read_first_parts).await?;
     let Some((rest, memory)) = rest else { return Ok(with_media_type(JSON, text)) };
     let permit = match is_safe_method {
-        true => call.app.admit_stream(MemoryUse::Download).await?,
+        true => call.app.admit_stream(PermitKind::Download).await?,
         false => call.app.acquire_stream_permit().await?,
     };
     let produce = move |_: &App, sender: &ChunkSender<Bytes>| {

@@ -21,8 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::app::App;
 use crate::context::duration_from_ms;
-use crate::requests::admission::AdmissionPermit;
-use crate::requests::admission::memory::MemoryUse;
+use crate::requests::admission::{AdmissionPermit, PermitKind};
 use crate::requests::middleware::request_limits;
 use crate::tasks::Task;
 
@@ -69,10 +68,22 @@ impl<T: Send + 'static> ChunkSender<T> {
 
     /// [`ChunkSender::send`] for threads for blocking work.
     pub fn blocking_send(&self, chunk: T) -> Result<()> {
-        if self.sender.capacity() == 0 {
+        // The chunk may be a copy of a large document, whose charge ends with the next read. So it must leave first.
+        let must_drain = supervision::keeps_memory();
+        if must_drain || self.sender.capacity() == 0 {
             supervision::release_cpu_permit();
         }
-        Handle::current().block_on(self.send(chunk))
+        Handle::current().block_on(async {
+            self.send(chunk).await?;
+            if must_drain { self.drain().await } else { Ok(()) }
+        })
+    }
+
+    /// Waits until the connection has taken all chunks, or has ended. The next send reports the latter.
+    async fn drain(&self) -> Result<()> {
+        let all_places = self.sender.reserve_many(self.sender.max_capacity());
+        let drained = tokio::time::timeout(self.idle_timeout, all_places).await;
+        drained.map(drop).map_err(|_| self.slow_client_error())
     }
 
     /// Waits until the buffer has room, however slowly the client reads, as long as `should_wait` returns true.
@@ -126,7 +137,7 @@ impl App {
         &self,
         produce: impl FnOnce(&App, &ChunkSender<T>) -> Result<()> + Send + 'static,
     ) -> Result<BoxStream<'static, Result<T>>> {
-        Ok(self.stream_with_permit(self.admit_stream(MemoryUse::Download).await?, true, produce))
+        Ok(self.stream_with_permit(self.admit_stream(PermitKind::Download).await?, true, produce))
     }
 
     /// [`App::stream`] with a permit that the caller has taken. Without `cancel_on_disconnect`, `produce` runs to its end

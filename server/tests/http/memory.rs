@@ -25,7 +25,7 @@ fn slow_readers_leave_room_to_imports_and_to_small_responses() {
     assert_eq!(read("find", "large").status, 200);
     drop(downloads);
 
-    let unread_responses = server.app.caller_permits().memory().count_output(1 << 30);
+    let unread_responses = server.app.caller_permits().memory().count(1 << 30);
     assert_eq!(read("find", "small").status, 200);
     assert_eq!(read("find", "medium").expect_problem(429).0, "rate_limited");
     drop(unread_responses);

@@ -199,8 +199,9 @@ impl TestServer {
     /// The number of streams and imports that could begin now. Counting takes their permits, so no request may begin
     /// meanwhile.
     pub fn free_stream_permits(&self) -> usize {
-        let permits: Vec<_> = std::iter::from_fn(|| self.app.try_stream_permit().ok()).collect();
-        permits.len()
+        let count =
+            |take: &dyn Fn() -> Option<_>| std::iter::from_fn(take).collect::<Vec<_>>().len();
+        count(&|| self.app.try_stream_permit().ok()) + count(&|| self.app.try_import_permit().ok())
     }
 
     /// The number of calls that wait for a lock.

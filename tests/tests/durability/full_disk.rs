@@ -22,7 +22,7 @@ use blockdb_tests::simulation::full_disk::{
 use blockdb_tests::simulation::{DB_DIR, SimMachine, file_search};
 
 const SERVER: ProcessKind = ProcessKind::Server { has_tokens: true };
-const RESERVE_PATH: &str = "/db/reserve";
+const RESERVE_PATH: &str = "/db/reserved";
 const SECRET_TEXT: &str = "7qXw-Zk3vBn9-hT5mRc1-yLp8eGd4";
 const DAY_US: u64 = 86_400_000_000;
 
@@ -157,6 +157,12 @@ impl Server {
     }
 }
 
+/// The sizes of the files of the reserve.
+fn reserve_sizes(machine: &SimMachine) -> Vec<u64> {
+    let pieces = machine.disk.files().into_iter().filter(|path| path.starts_with(RESERVE_PATH));
+    pieces.map(|path| machine.disk.read_file(&path).len() as u64).collect()
+}
+
 fn live_through_full_disk(seed: u64, false_free_bytes: Option<u64>) {
     let mut server = Server::start(seed, false_free_bytes);
     let operator_token = server.create_token("operator");
@@ -269,7 +275,7 @@ fn a_volume_that_is_smaller_than_the_reserve_and_hides_its_size_stays_writable()
     let events = db.create_collection("events", CollectionOptions::new()).unwrap();
     let mut rng = SeededRng::new(1);
     (0..100).for_each(|_| drop(events.insert(doc! { "text": random_text(&mut rng) }).unwrap()));
-    assert!(machine.disk.read_file(RESERVE_PATH).len() as u64 <= VOLUME_BYTES / 4);
+    assert!(reserve_sizes(&machine).iter().sum::<u64>() <= VOLUME_BYTES / 4);
 }
 
 #[test]
@@ -277,19 +283,100 @@ fn only_a_server_creates_a_reserve_and_a_command_purges_with_it() {
     let machine = SimMachine::new(small_volume_tuning(), Durability::Sync, 1);
     for process_kind in [ProcessKind::LibraryUser, ProcessKind::Command] {
         machine.options().process_kind(process_kind).open(DB_DIR).unwrap().close().unwrap();
-        assert!(!machine.disk.files().contains(&RESERVE_PATH.into()));
+        assert!(reserve_sizes(&machine).is_empty());
     }
 
     let mut server = Server::start(1, None);
     server.load(100);
     server.db.backup("/backup").unwrap();
-    let reserve_files =
-        server.machine.disk.files().into_iter().filter(|it| it.ends_with("reserve"));
-    assert_eq!(reserve_files.count(), 1);
+    assert!(!reserve_sizes(&server.machine).is_empty());
+    assert!(!server.machine.disk.files().iter().any(|it| it.starts_with("/backup/reserved")));
     server.db.close().unwrap();
     server.machine.disk.fill_with_file(OTHER_FILE);
     let options = server.machine.with_disk(server.machine.disk.clone(), 1).options();
     let db = options.process_kind(ProcessKind::Command).open(DB_DIR).unwrap();
     assert!(db.drop_collection("bulk", true).unwrap().erased);
     db.close().unwrap();
+}
+
+#[test]
+fn the_reserve_grows_with_the_segments_so_that_an_erasure_fits_whatever_the_size() {
+    // The segments after the 112th have 1 MiB, which is more than the whole reserve of a new database.
+    let tuning = blockdb::Tuning { ledger_segment_bytes: 32 << 10, ..small_volume_tuning() };
+    for is_restarted in [false, true] {
+        let mut machine = SimMachine::new(tuning.clone(), Durability::Sync, 1);
+        machine.disk.set_capacity(Some(4 * VOLUME_BYTES));
+        let process_kind = if is_restarted { ProcessKind::LibraryUser } else { SERVER };
+        let mut db = machine.options().process_kind(process_kind).open(DB_DIR).unwrap();
+        let events =
+            db.create_collection("events", CollectionOptions::new().block_records(2)).unwrap();
+        let mut rng = SeededRng::new(1);
+        for number in 0..1300 {
+            let text = if number == 1100 { SECRET_TEXT.to_owned() } else { random_text(&mut rng) };
+            events.insert((format!("k{number}"), doc! { "text": text })).unwrap();
+            machine.clock.advance_us(100_000);
+            db.run_background().unwrap();
+        }
+        if is_restarted {
+            db.close().unwrap();
+            machine = machine.with_disk(machine.disk.clone(), 1);
+            db = machine.options().process_kind(SERVER).open(DB_DIR).unwrap();
+        }
+        assert!(reserve_sizes(&machine).iter().sum::<u64>() > 1 << 20);
+        machine.disk.fill_with_file(OTHER_FILE);
+        let options = EraseOptions { reason: "request 17".to_owned(), ..EraseOptions::default() };
+        assert!(db.collection("events").erase(&["k1100"], &options).unwrap().is_removed);
+        assert!(file_search::files_containing_text(&machine.disk, SECRET_TEXT).is_empty());
+    }
+}
+
+#[test]
+fn the_single_file_of_an_earlier_reserve_becomes_pieces_on_a_full_disk() {
+    let mut machine = SimMachine::new(small_volume_tuning(), Durability::Sync, 1);
+    machine.disk.set_capacity(Some(VOLUME_BYTES));
+    machine.options().open(DB_DIR).unwrap().close().unwrap();
+    let single_file = machine.disk.create("/db/reserve".as_ref(), false).unwrap();
+    single_file.write_all_at(&vec![1; 640 << 10], 0).unwrap();
+    drop(single_file);
+    machine.disk.fill_with_file(OTHER_FILE);
+    machine = machine.with_disk(machine.disk.clone(), 1);
+    let db = machine.options().process_kind(SERVER).open(DB_DIR).unwrap();
+    assert!(!db.database().status().is_read_only);
+    assert!(!machine.disk.files().contains(&"/db/reserve".into()));
+    assert!(reserve_sizes(&machine).iter().sum::<u64>() > 400 << 10);
+}
+
+#[test]
+fn a_server_whose_reserve_frees_nothing_opens_for_reading_and_says_why() {
+    let mut server = Server::start(0, None);
+    server.load(50);
+    // A snapshot keeps the space of the pieces, as if they were gone.
+    let disk = &server.machine.disk;
+    for piece in disk.files().iter().filter(|path| path.starts_with(RESERVE_PATH)) {
+        disk.unlink(piece).unwrap();
+    }
+    disk.sync_dir(RESERVE_PATH.as_ref()).unwrap();
+    server.restart_on_full_disk();
+    server.check_records();
+    let error = server.insert("kept").unwrap_err();
+    assert_eq!(error.code(), Code::StorageFull);
+    assert!(error.detail().contains("snapshot"), "{error}");
+}
+
+#[test]
+fn an_embedded_database_that_has_filled_its_disk_can_purge_a_collection() {
+    let machine = SimMachine::new(small_volume_tuning(), Durability::Sync, 1);
+    machine.disk.set_capacity(Some(VOLUME_BYTES));
+    let db = machine.options().open(DB_DIR).unwrap();
+    let [bulk, kept] =
+        ["bulk", "kept"].map(|name| db.create_collection(name, CollectionOptions::new()).unwrap());
+    let mut rng = SeededRng::new(1);
+    let refusal = (0..2000).find_map(|_| {
+        machine.clock.advance_us(100_000);
+        db.run_background().unwrap();
+        bulk.insert(doc! { "text": random_text(&mut rng) }).err()
+    });
+    assert_eq!(refusal.unwrap().code(), Code::StorageFull);
+    assert!(db.drop_collection("bulk", true).unwrap().erased);
+    kept.insert(doc! { "text": random_text(&mut rng) }).unwrap();
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 /// The limits that users meet, in the order of the page. The others protect the engine from itself.
 const PUBLIC_LIMITS: &[&str] = &[
     "DOCUMENT_BYTES_MAX",
+    "DOCUMENT_VALUES_MAX",
     "DOCUMENT_DEPTH_MAX",
     "KEY_BYTES_MAX",
     "COLLECTION_NAME_BYTES_MAX",

@@ -44,7 +44,7 @@ impl FieldCollector {
 
     /// Adds the new fields of a document.
     pub fn add(&mut self, record: &Record) -> Result<()> {
-        let _turn = supervision::admit_decoding(record.document.len_bytes())?;
+        let _memory = supervision::charge_decoding(record.document.as_bytes())?;
         let document = record.document.try_to_object()?;
         self.presentation.stop_padding_exceeded_decimals(&document);
         self.root.add(&document, &mut Vec::new(), &mut self.leaf_paths);
@@ -208,7 +208,7 @@ impl ExportColumns {
     pub fn fill_row(&mut self, record: &Record, cells: &mut Vec<String>) -> Result<()> {
         cells.clear();
         cells.resize(self.headings.len(), String::new());
-        let _turn = supervision::admit_decoding(record.document.len_bytes())?;
+        let _memory = supervision::charge_decoding(record.document.as_bytes())?;
         let document = record.document.try_to_object()?;
         for (column, name) in &self.attributes {
             cells[*column] = match *name {
@@ -260,7 +260,7 @@ impl ExportColumns {
     /// The chosen fields of a record, as a document whose names are those of the columns.
     #[cfg(feature = "parquet")]
     pub fn select(&mut self, record: &Record) -> Result<blockdb::Document> {
-        let _turn = supervision::admit_decoding(record.document.len_bytes())?;
+        let _memory = supervision::charge_decoding(record.document.as_bytes())?;
         let document = record.document.try_to_object()?;
         let mut selected = Object::new();
         for (field_index, (column, is_found)) in self.field_columns.iter_mut().enumerate() {

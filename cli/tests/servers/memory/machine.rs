@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Rust asks this function for the number of processors.
 const AFFINITY_SOURCE: &str = "\
@@ -35,7 +36,9 @@ impl MemoryCap {
             true => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
             false => ("/sys/fs/cgroup", "memory.max"),
         };
-        let group = Path::new(root).join(format!("blockdb-test-{}", std::process::id()));
+        static GROUP_COUNT: AtomicU32 = AtomicU32::new(0);
+        let number = GROUP_COUNT.fetch_add(1, Ordering::Relaxed);
+        let group = Path::new(root).join(format!("blockdb-test-{}-{number}", std::process::id()));
         fs::create_dir(&group).expect("this user may create a control group");
         let cap = MemoryCap(group);
         fs::write(cap.0.join(limit_file), (limit_mib << 20).to_string()).unwrap();

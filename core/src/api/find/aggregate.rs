@@ -3,8 +3,8 @@
 use crate::api::engine::Records;
 use crate::document::Document;
 use crate::error::Result;
+use crate::host::memory::MemoryReservation;
 use crate::host::parallel::Workers;
-use crate::host::supervision::MemoryReservation;
 use crate::limits::AGGREGATE_BYTES_MIN;
 use crate::query::{Aggregation, Aggregator};
 

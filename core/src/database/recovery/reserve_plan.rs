@@ -22,7 +22,7 @@ pub(in crate::database) fn add_reserve(dir: &Path, options: &Options) -> Result<
     }
     match options.process_kind {
         ProcessKind::Server { .. } => {}
-        ProcessKind::Command if DiskReserve::stored_bytes(&**vfs, dir)?.is_some() => {}
+        ProcessKind::Command if DiskReserve::stored_bytes(vfs, dir)?.is_some() => {}
         ProcessKind::Command | ProcessKind::LibraryUser => return Ok(None),
     }
     // The folder may not exist yet. A volume of unknown size counts as a large one.
@@ -45,8 +45,8 @@ fn plan(tuning: &Tuning, volume_bytes: Option<u64>) -> (Tuning, ReserveSizes) {
     let rewrite_bytes = 2 * tuning.ledger_segment_bytes;
     let large_rewrite_bytes = volume_bytes.map_or(0, |bytes| bytes / 32).min(16 * rewrite_bytes);
     let sizes = ReserveSizes {
-        // The last part of the file must hold the copy of a log segment.
-        file_bytes: (log_segment_bytes.max(rewrite_bytes) / 2 * 5).min(volume_part(8)),
+        // The last part of the reserve must hold the copy of a log segment.
+        base_bytes: (log_segment_bytes.max(rewrite_bytes) / 2 * 5).min(volume_part(8)),
         free_bytes_min: rewrite_bytes.max(large_rewrite_bytes).min(volume_part(4)),
         log_growth_bytes: log_segment_bytes.min(ZERO_FILL_BYTES_MAX),
     };
@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn the_reserve_has_the_documented_sizes_and_holds_a_log_segment() {
         let cases = [
-            // Memory, volume, file and free space, in MiB.
+            // Memory, volume, reserve and free space, in MiB.
             (256, Some(32), 4, 8),
             (256, Some(256), 32, 16),
             (256, Some(1 << 10), 40, 32),
@@ -69,11 +69,11 @@ mod tests {
             (256, None, 40, 16),
             (8192, Some(1 << 20), 160, 256),
         ];
-        for (memory_mb, volume_mb, file_mb, free_mb) in cases {
+        for (memory_mb, volume_mb, base_mb, free_mb) in cases {
             let volume_bytes = volume_mb.map(|megabytes: u64| megabytes << 20);
             let (tuning, sizes) = plan(&Tuning::for_memory(memory_mb << 20), volume_bytes);
-            assert_eq!((sizes.file_bytes >> 20, sizes.free_bytes_min >> 20), (file_mb, free_mb));
-            assert!(tuning.log_segment_bytes < sizes.file_bytes / 16 * 7, "{volume_mb:?}");
+            assert_eq!((sizes.base_bytes >> 20, sizes.free_bytes_min >> 20), (base_mb, free_mb));
+            assert!(tuning.log_segment_bytes < sizes.base_bytes / 16 * 7, "{volume_mb:?}");
         }
     }
 }

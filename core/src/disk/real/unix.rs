@@ -35,6 +35,11 @@ pub fn free_bytes(path: &Path) -> io::Result<u64> {
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
+/// Whether the volume has a fixed number of inodes, and none is free.
+pub fn lacks_inodes(path: &Path) -> bool {
+    rustix::fs::statvfs(path).is_ok_and(|stat| stat.f_files > 0 && stat.f_favail == 0)
+}
+
 pub fn volume_bytes(path: &Path) -> io::Result<u64> {
     let stat = rustix::io::retry_on_intr(|| rustix::fs::statvfs(path))?;
     Ok(stat.f_blocks.saturating_mul(stat.f_frsize))

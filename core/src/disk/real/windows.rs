@@ -33,6 +33,11 @@ pub fn is_open_to_others(path: &Path) -> io::Result<bool> {
     is_private(path).map(|is_private| !is_private)
 }
 
+/// The file systems of Windows have no fixed number of files.
+pub fn lacks_inodes(_path: &Path) -> bool {
+    false
+}
+
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     retry_while_in_use(|| fs::rename(from, to))
 }

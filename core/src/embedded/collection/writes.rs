@@ -10,6 +10,7 @@ use crate::database::Database;
 use crate::document::{Document, Timestamp, key_from_value, validate_key};
 use crate::error::{Code, Error, Result};
 use crate::host::suspension::{self, run_suspendable};
+use crate::query::decoding::check_value_count;
 use crate::shard::entry::idempotency::IdempotencyKey;
 use crate::shard::metrics::CountedOp;
 use crate::shard::state::CollectionView;
@@ -49,6 +50,7 @@ impl CollectionRef<'_> {
         let (explicit_key, document) = item.into_item();
         let key = choose_key(view, self.database, explicit_key, &document)?;
         validate_key(&key)?;
+        check_value_count(&document)?;
         Ok(WriteItem { key, document })
     }
 

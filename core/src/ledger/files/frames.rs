@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::{LedgerFiles, read_exact, slot_len_matches};
 use crate::error::{Error, Result};
+use crate::host::memory::charge_body;
 use crate::ledger::format::block::{FrameEntry, FrameKind};
 use crate::ledger::format::footer::BlockTarget;
 use crate::ledger::format::frame::{copy_slot, read_leaf, read_slot};
@@ -75,16 +76,17 @@ impl LedgerFiles {
         body_len: u64,
         leaf_index: u64,
     ) -> Result<LedgerBodySlot> {
+        if frame.leaf_count == 1 || frame.raw_bytes.max(frame.stored_bytes) > BUFFER_BYTES_MAX {
+            let raw = charge_body(frame.raw_bytes, || self.cached_frame(address, frame))?;
+            return self.decode_body_slot(&raw, frame, address, body_len, leaf_index);
+        }
         let key = (address.file_id, address.offset + frame.offset);
         if let Some(raw) = self.cache.get(key) {
             return self.decode_body_slot(&raw, frame, address, body_len, leaf_index);
         }
-        let is_small = frame.raw_bytes.max(frame.stored_bytes) <= BUFFER_BYTES_MAX;
-        let should_cache = || {
-            self.cache.has_free_space()
-                || self.cache.record_miss_and_check_repeat(key, RECENT_MISSES_MAX)
-        };
-        if frame.leaf_count == 1 || !is_small || should_cache() {
+        if self.cache.has_free_space()
+            || self.cache.record_miss_and_check_repeat(key, RECENT_MISSES_MAX)
+        {
             let raw = self.read_frame(address, frame)?;
             self.cache.insert(key, raw.clone());
             return self.decode_body_slot(&raw, frame, address, body_len, leaf_index);

@@ -14,6 +14,7 @@ use bytes::Bytes;
 
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
+use crate::host::memory::{FREE_BODY_BYTES, charge_body};
 use crate::limits::LEAF_BYTES_MAX;
 use crate::proof::header::HEADER_SALT;
 use crate::proof::{
@@ -284,6 +285,17 @@ impl StoredLeaf {
     pub fn into_erased(mut self) -> StoredLeaf {
         self.erase();
         self
+    }
+
+    /// Charges the body of a leaf that does not come from the ledger, as the ledger would.
+    #[inline]
+    pub(crate) fn into_charged(mut self) -> Result<StoredLeaf> {
+        if let LedgerBodySlot::Live { body, .. } = &mut self.body_slot
+            && body.len() > FREE_BODY_BYTES
+        {
+            *body = charge_body(body.len(), || Ok(body.clone()))?;
+        }
+        Ok(self)
     }
 
     /// Replaces the leaf by [`StoredLeaf::into_erased`].

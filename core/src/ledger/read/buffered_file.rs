@@ -255,7 +255,13 @@ impl FileWindow {
     pub fn read_frame(&mut self, block_offset: u64, frame: &FrameEntry) -> Result<Bytes> {
         let offset = block_offset + frame.offset;
         let range = self.load_frame(offset, frame)?;
-        Ok(frame.codec.decompress(&self.buffer[range], frame.raw_bytes, &self.path, offset)?.into())
+        let is_oversized = range.len() == self.buffer.len() && range.len() > STREAM_READ_BYTES;
+        let raw =
+            frame.codec.decompress(&self.buffer[range], frame.raw_bytes, &self.path, offset)?;
+        if is_oversized {
+            self.buffer = Vec::new();
+        }
+        Ok(raw.into())
     }
 
     /// Reads and checks the frame at `offset`. Returns its position in the buffer.

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::buffered_file::{FileWindow, STREAM_READ_BYTES};
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result};
+use crate::host::memory::{FREE_BODY_BYTES, charge_body};
 use crate::ledger::files::{LedgerFiles, slot_len_matches};
 use crate::ledger::format::block::{BlockHead, FrameEntry, FrameKind};
 use crate::ledger::format::footer::BlockTarget;
@@ -259,6 +260,10 @@ impl BlockCursor {
             if should_extract_key && !stored.move_key_out_of_body() {
                 return Err(self.malformed_error(FrameKind::Bodies, leaf_index));
             }
+            // A feed may read nothing for hours, so it must not keep a large frame.
+            self.frames[FrameKind::Bodies as usize].take_if(|(frame, raw)| {
+                raw.len() > FREE_BODY_BYTES && !frame.contains(leaf_index + 1)
+            });
         }
         leaf.ok_or_else(|| self.malformed_error(FrameKind::Leaves, leaf_index))
     }
@@ -310,7 +315,8 @@ impl BlockCursor {
         // The first window has usually read beyond the leaf frames.
         let is_buffered = self.windows[0].contains(self.offset + frame.offset, frame.stored_bytes);
         let window = &mut self.windows[if is_buffered { 0 } else { kind as usize }];
-        self.frames[kind as usize] = Some((frame, window.read_frame(self.offset, &frame)?));
+        let raw = charge_body(frame.raw_bytes, || window.read_frame(self.offset, &frame))?;
+        self.frames[kind as usize] = Some((frame, raw));
         Ok(())
     }
 }

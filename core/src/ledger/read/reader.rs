@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::locate::BlockAddress;
 use super::readahead::ReadAhead;
 use crate::error::Result;
+use crate::host::memory::{FREE_BODY_BYTES, charge_body};
 use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::block::{BlockHead, FrameEntry, FrameKind};
 use crate::ledger::format::footer::BlockTarget;
@@ -210,13 +211,15 @@ impl LedgerReader {
             let (head, address) = self.block.as_ref().expect("loaded before its frames");
             let expected_frame = current.as_ref().map_or(0, |(frame, _)| frame.index + 1);
             let frame = head.frame_with_hint(kind, leaf_index, expected_frame);
-            let previous = current.take().map(|(_, raw)| raw);
+            // The charge of a large frame ends before that of the next one begins.
+            let previous =
+                current.take().map(|(_, raw)| raw).filter(|raw| raw.len() <= FREE_BODY_BYTES);
             let raw = match kind {
                 FrameKind::Leaves => self.files.cached_frame(*address, &frame)?,
-                FrameKind::Bodies => {
+                FrameKind::Bodies => charge_body(frame.raw_bytes, || {
                     let first_seq = head.first_seq();
-                    self.readahead.read_frame(&self.files, *address, first_seq, &frame, previous)?
-                }
+                    self.readahead.read_frame(&self.files, *address, first_seq, &frame, previous)
+                })?,
             };
             *current = Some((frame, raw));
         }

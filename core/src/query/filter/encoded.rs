@@ -34,6 +34,11 @@ impl Filter {
     }
 }
 
+/// The number of values in an encoded document, with itself and the names of its fields.
+pub fn count_values(document: &[u8]) -> Result<u64> {
+    CborReader(document).skip_value()
+}
+
 /// Takes an object of arguments and checks its filter. Returns the number of the other values.
 fn count_arguments(reader: &mut CborReader<'_>) -> Result<u64> {
     let mut value_count = 0;

@@ -13,7 +13,7 @@ use crate::collection::CollectionId;
 use crate::database::folder_lock::{SERVER_LOCK_FILE, make_private_folder};
 use crate::database::{Database, Options, recovery};
 use crate::disk::encryption::folder_keys::ENCRYPTION_KEY_FILES;
-use crate::disk::reserve::RESERVE_FILE;
+use crate::disk::reserve::{RESERVE_DIR, SINGLE_RESERVE_FILE};
 use crate::disk::{FileAccess, Vfs};
 use crate::error::{Code, Error, IoResultExt, Result};
 use crate::raft::log::encoding::{membership_from_bytes, membership_to_bytes};
@@ -227,10 +227,15 @@ fn copy_folder(vfs: &dyn Vfs, from: &Path, to: &Path) -> Result<()> {
     // With the keys of the folder, its other files are encrypted when they are written.
     entries.size_optimized_sort_by_key(|entry| !ENCRYPTION_KEY_FILES.contains(&&*entry.name));
     for entry in entries {
+        if ["LOCK", SERVER_LOCK_FILE, "SOCKET", RESERVE_DIR, SINGLE_RESERVE_FILE]
+            .contains(&&*entry.name)
+        {
+            continue;
+        }
         let (from, to) = (from.join(&entry.name), to.join(&entry.name));
         if entry.is_dir {
             copy_folder(vfs, &from, &to)?;
-        } else if !["LOCK", SERVER_LOCK_FILE, "SOCKET", RESERVE_FILE].contains(&&*entry.name) {
+        } else {
             copy_file(vfs, &from, &to).during("copy", &from)?;
         }
     }

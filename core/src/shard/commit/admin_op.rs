@@ -12,6 +12,7 @@ use std::sync::Arc;
 use crate::collection::{CollectionDescriptor, CollectionId};
 use crate::document::Document;
 use crate::error::Result;
+use crate::host::memory::{Charging, ChargingScope};
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::host::{archive_bypass, supervision, suspension};
 use crate::proof::LeafKind;
@@ -29,6 +30,7 @@ pub struct AdminOp<'a> {
     admin_guard: RefCell<Option<MutexGuard<'a, ()>>>,
     pub(in crate::shard) permit: EpochWritePermit,
     actor: Actor,
+    _charging: ChargingScope,
 }
 
 impl<'a> AdminOp<'a> {
@@ -41,6 +43,7 @@ impl<'a> AdminOp<'a> {
             permit: shard.write_permit()?,
             admin_guard: Some(admin_guard).into(),
             actor: None,
+            _charging: Charging::UnderLock.enter(),
         })
     }
 
@@ -61,6 +64,7 @@ impl<'a> AdminOp<'a> {
             permit: shard.write_permit()?,
             admin_guard: Some(admin_guard).into(),
             actor: None,
+            _charging: Charging::UnderLock.enter(),
         })
     }
 
@@ -72,6 +76,7 @@ impl<'a> AdminOp<'a> {
             permit: shard.write_permit()?,
             admin_guard: Some(admin_guard).into(),
             actor: None,
+            _charging: Charging::UnderLock.enter(),
         }))
     }
 

@@ -22,6 +22,7 @@ use crate::collection::CollectionId;
 use crate::disk::reserve::ReserveUse;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::seeded_bug;
+use crate::host::memory::Charging;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::host::{batch_delay, supervision};
@@ -243,6 +244,7 @@ impl Shard {
 
     /// Commits the next group. The caller has the role of the committer, and loses it only by a panic.
     fn commit_next_group(&self) -> FinishedGroup {
+        let _charging = Charging::Exempt.enter();
         let tickets = self.take_group();
         let work_items: Vec<CommitWork> = tickets.iter().map(|ticket| ticket.take_work()).collect();
         // A panic must not keep the role, because all later writers would wait forever.

@@ -1,11 +1,11 @@
 //! Refuses new records before they fill the disk. Work that frees space needs some space itself:
-//! - A server keeps space for erasures and purges, besides its reserve file (`disk/reserve.rs`).
+//! - A server keeps space for erasures and purges, besides its reserve (`disk/reserve.rs`).
+//! - An embedded database keeps space for a purge.
 //! - A segment moves to the archive only after its keys are in a table and the records after it are in the ledger.
-//!
-//! An embedded database without an archive keeps no space. It writes until the disk refuses.
 
 use std::time::Duration;
 
+use crate::disk::free_space::FreeSpaceProbe;
 use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use crate::host::{BackgroundMode, supervision};
@@ -20,7 +20,7 @@ const WRITE_OVERHEAD_BYTES: u64 = 1 << 10;
 /// How long a write waits for a segment that is moving.
 const WAIT_US_MAX: u64 = 20_000_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Interval between two attempts to refill the reserve file.
+/// Interval between two attempts to refill the reserve.
 const REFILL_INTERVAL_US: u64 = 1_000_000;
 
 /// Admits new records only while the disk keeps enough free space.
@@ -32,8 +32,10 @@ pub struct FreeSpaceGuard {
     is_majority_full: AtomicBool,
     /// Whether the archive is working on a due segment.
     is_archiving: AtomicBool,
-    /// When the next attempt to refill the reserve file is due, in monotonic microseconds.
+    /// When the next attempt to refill the reserve is due, in monotonic microseconds.
     next_refill_us: AtomicU64,
+    /// For a database without a reserve.
+    free_space: FreeSpaceProbe,
 }
 
 impl FreeSpaceGuard {
@@ -62,14 +64,13 @@ impl FreeSpaceGuard {
         match &env.disk_reserve {
             _ if self.is_majority_full.load(Ordering::Relaxed) => return false,
             Some(reserve) if !reserve.is_whole() => return false,
-            None if !env.archive.settings().moves_segments() => return true,
             _ => {}
         }
         let needed_bytes = disk_bytes(write_bytes()) as i64;
         self.credit_bytes.fetch_sub(needed_bytes, Ordering::Relaxed) >= needed_bytes
     }
 
-    /// Like [`FreeSpaceGuard::check`], but refills the reserve file, and waits for a segment that is moving.
+    /// Like [`FreeSpaceGuard::check`], but refills the reserve, and waits for a segment that is moving.
     pub fn wait_for_space(&self, env: &ShardEnv, write_bytes: u64) -> Result<()> {
         self.check_majority()?;
         let deadline_us = env.host.clock.monotonic_us() + WAIT_US_MAX;
@@ -96,6 +97,9 @@ impl FreeSpaceGuard {
     pub fn check(&self, env: &ShardEnv, write_bytes: u64) -> Result<()> {
         let free_bytes = match &env.disk_reserve {
             Some(reserve) => reserve.check_whole().map(|()| reserve.free_bytes())?,
+            None if !env.archive.settings().moves_segments() => {
+                self.free_space.free_bytes(&*env.host.vfs, &env.dir)
+            }
             None => {
                 let free_bytes = env.host.vfs.free_bytes(&env.dir);
                 // Some file systems always report 0. If the disk is really full, the write fails later.
@@ -113,7 +117,7 @@ impl FreeSpaceGuard {
         Ok(())
     }
 
-    /// Refills the reserve file if it is short. Returns when to call this again, in monotonic microseconds.
+    /// Refills the reserve if it is short. Returns when to call this again, in monotonic microseconds.
     pub fn refill_if_due(&self, env: &ShardEnv) -> Result<Option<u64>> {
         let Some(reserve) = env.disk_reserve.as_ref().filter(|it| !it.has_target_size()) else {
             return Ok(None);
@@ -135,12 +139,19 @@ fn disk_bytes(write_bytes: u64) -> u64 {
 /// The free space that new records must leave. It includes what the records and keys in memory need in files.
 fn kept_bytes(env: &ShardEnv) -> u64 {
     let in_memory = env.pending_record_memory.total_bytes() + env.memtable_memory.total_bytes();
-    let for_server = env.disk_reserve.as_ref().map_or(0, |reserve| reserve.free_bytes_min());
+    let for_removals = match &env.disk_reserve {
+        Some(reserve) => reserve.free_bytes_min(),
+        None => {
+            // A purge copies the leaves of one segment at a time, and each copy frees more than it takes.
+            let volume_bytes = env.host.vfs.volume_bytes(&env.dir).ok().flatten();
+            volume_bytes.map_or(0, |bytes| (bytes / 8).min(2 * env.tuning.ledger_segment_bytes))
+        }
+    };
     let for_archive = match env.archive.settings().moves_segments() {
         true => env.tuning.log_segment_bytes + SMALL_FILES_BYTES,
         false => 0,
     };
-    in_memory + for_server.max(for_archive)
+    in_memory + for_removals.max(for_archive)
 }
 
 fn no_space_error(env: &ShardEnv, free_bytes: u64, kept_bytes: u64) -> Error {
@@ -152,7 +163,7 @@ fn no_space_error(env: &ShardEnv, free_bytes: u64, kept_bytes: u64) -> Error {
             settings.place
         ),
         false => format!(
-            "the disk has {free_bytes} free bytes, and new records must leave {kept_bytes} for erasures, purges and the audit log; \
+            "the disk has {free_bytes} free bytes, and new records must leave {kept_bytes} for erasures and purges; \
              free some space, or purge a collection"
         ),
     };

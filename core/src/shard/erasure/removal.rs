@@ -183,15 +183,23 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
         Err(error) if prevents_removal(shard, &error) => Ok(Some(Err(error))),
         Err(error) => Err(error),
     };
-    let removal_result =
-        shard
-            .env
-            .wait_for_workers("erased documents to be removed", poll, || shard.run_background())?;
+    let note_full_disk = |error: Error| {
+        match error.code() {
+        Code::StorageFull => error.note(
+            "the erasure is logged, and the records are hidden, but their documents are not removed yet; they leave the files when there is space",
+        ),
+        _ => error,
+    }
+    };
+    let removal_result = shard
+        .env
+        .wait_for_workers("erased documents to be removed", poll, || shard.run_background())
+        .map_err(note_full_disk)?;
     let is_log_clean = if shard.is_replica() {
         // If a repeated call began a new removal from the log, no call could find it complete.
         shard.log_cleaner.erase_if_due(shard).map(|()| false)?
     } else {
-        shard.log_cleaner.remove_logged_entries_from_wal(shard)?
+        shard.log_cleaner.remove_logged_entries_from_wal(shard).map_err(note_full_disk)?
     };
     removal_result.map(|()| is_log_clean).map_err(|error| {
         let note = match error.code() {

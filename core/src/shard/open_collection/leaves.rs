@@ -15,7 +15,7 @@ impl OpenCollection {
         }
         // A block is removed from memory only after the ledger returns it, so this order always finds the leaf.
         match self.read_pending(seq) {
-            Some(leaf) => Ok(leaf),
+            Some(leaf) => leaf.into_charged(),
             None => self.ledger.read(seq)?.ok_or_else(|| self.leaf_not_found_error(seq)),
         }
     }
@@ -49,7 +49,7 @@ impl OpenCollection {
     /// neighbouring reads cheap. Returns `None` for the header of a block that is not in the ledger yet.
     pub fn try_read_with(&self, reader: &mut LedgerReader, seq: u64) -> Result<Option<StoredLeaf>> {
         if let Some(leaf) = self.read_pending(seq) {
-            return Ok(Some(leaf));
+            return leaf.into_charged().map(Some);
         }
         match reader.read(seq)? {
             Some(leaf) => Ok(Some(leaf)),
@@ -69,7 +69,7 @@ impl OpenCollection {
         convert: impl FnOnce(&BorrowedLeaf<'_>) -> Result<T>,
     ) -> Result<T> {
         if let Some(leaf) = self.read_pending(seq) {
-            return convert(&leaf.as_borrowed());
+            return convert(&leaf.into_charged()?.as_borrowed());
         }
         if !reader.seek(seq)? {
             // The block was pending when the reader was created, and has moved to the ledger since.

@@ -399,7 +399,11 @@ impl ViewLeaves {
             );
         }
         let leaf = self.buffer.pop_front()?;
-        Some(Ok(if self.collection.is_erased(leaf.seq) { leaf.into_erased() } else { leaf }))
+        Some(if self.collection.is_erased(leaf.seq) {
+            Ok(leaf.into_erased())
+        } else {
+            leaf.into_charged()
+        })
     }
 }
 

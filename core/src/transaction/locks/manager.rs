@@ -266,7 +266,7 @@ impl LockManagerInner {
     /// cancelled it.
     fn sleep(&self, wait: &LockWait) -> Option<WaitOutcome> {
         const CANCEL_POLL_INTERVAL_US: u64 = 100_000;
-        supervision::begin_lock_wait();
+        supervision::release_cpu_permit();
         let poll_interval_us =
             if suspension::can_be_cancelled() { CANCEL_POLL_INTERVAL_US } else { u64::MAX };
         loop {

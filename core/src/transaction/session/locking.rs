@@ -36,6 +36,7 @@ impl TransactionSession {
             lock_count,
             TRANSACTION_LOCKS_MAX,
         )?;
+        inner.charge_memory(inner.size_bytes, lock_count)?;
         if inner.guests.is_empty() {
             return inner.owner.lock_all(lock_ids, mode, self.lock_deadline());
         }

@@ -35,6 +35,7 @@ use std::sync::{Arc, Weak};
 
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
+use crate::host::memory::{Charging, TransactionMemory};
 use crate::host::supervision;
 use crate::host::suspension::{self, ResumableCall};
 use crate::host::sync::atomic::{AtomicU64, Ordering};
@@ -110,12 +111,25 @@ pub(super) struct SessionInner {
     record_count: u64,
     /// Their estimated size in a log entry.
     size_bytes: usize,
+    /// The charge for the writes and the locks.
+    memory: TransactionMemory,
     /// The other transactions whose writes follow its own ones in `write_set`.
     guests: Vec<guests::StagedGuest>,
     /// The call that waits without a thread (`host/suspension.rs`), with the remarks for the error of its wait.
     suspended_call: Option<(Weak<ResumableCall>, Vec<String>)>,
     /// Calls without a thread that wait for the end of this call.
     queued_calls: Vec<Weak<ResumableCall>>,
+}
+
+impl SessionInner {
+    /// Must be called before the transaction has writes of `size_bytes`, or `lock_count` locks.
+    fn charge_memory(&mut self, size_bytes: usize, lock_count: usize) -> Result<()> {
+        /// A staged write with its entries in the maps of the write set, without key and document.
+        const WRITE_BYTES: u64 = 256;
+        const LOCK_BYTES: u64 = 40;
+        let overhead_bytes = WRITE_BYTES * self.record_count + LOCK_BYTES * lock_count as u64;
+        self.memory.grow_to(size_bytes as u64 + overhead_bytes)
+    }
 }
 
 impl std::fmt::Debug for TransactionSession {
@@ -192,6 +206,7 @@ impl TransactionSession {
                 revised_journals: Vec::new(),
                 record_count: 0,
                 size_bytes: 0,
+                memory: TransactionMemory::default(),
                 guests: Vec::new(),
                 suspended_call: None,
                 queued_calls: Vec::new(),
@@ -277,6 +292,10 @@ impl TransactionSession {
 
     /// Locks the transaction for one call. While another call is suspended, this waits for its end.
     pub(super) fn begin_call(&self) -> Result<MutexGuard<'_, SessionInner>> {
+        if self.snapshot.is_none() {
+            // The locks outlast the call, and so do the iterators that it returns.
+            Charging::UnderLock.keep();
+        }
         let mut inner = self.inner.try_lock().unwrap_or_else(|| {
             // Another call of the transaction is running, and may need the processor permit of this thread.
             supervision::release_cpu_permit();
@@ -420,6 +439,7 @@ impl TransactionSession {
         };
         inner.owner.restart_keeping_age();
         inner.write_set = WriteSet::default();
+        inner.memory = TransactionMemory::default();
         inner.guests.clear();
         inner.predicates.clear();
         inner.movable_collections_read.clear();

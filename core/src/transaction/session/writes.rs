@@ -91,6 +91,7 @@ impl TransactionSession {
             + item.document.as_bytes().len()
             + RECORD_OVERHEAD_BYTES;
         check_limit("the size of a transaction in bytes", size_bytes, BATCH_BYTES_MAX)?;
+        inner.charge_memory(size_bytes, inner.owner.held_lock_count())?;
         // Lock the key, then find its newest revision: an own write or the committed record.
         self.lock(inner, view, item.key.as_bytes(), LockMode::Exclusive)?;
         let current_view = self.current_view(view)?;

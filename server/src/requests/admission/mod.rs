@@ -11,7 +11,7 @@
 //!
 //! A long read can use further threads. Each needs a CPU permit too, and gets it only while a processor is idle.
 //!
-//! Memory is shared in bytes, see [`memory`]. This also limits the number of streams.
+//! Memory is shared in bytes, see [`memory`].
 
 mod cpu_semaphore;
 pub mod memory;
@@ -27,7 +27,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use crate::config::Limits;
 
 use cpu_semaphore::{CpuPermit, CpuSemaphore};
-use memory::{MemoryAccount, MemoryBudget, MemoryGrant};
+use memory::{MemoryAccount, MemoryBudget, MemoryGrant, THREAD_BYTES};
 pub use supervisor::CallSupervisor;
 
 /// Threads for blocking work, such as calls of the database and streams. They are started on demand.
@@ -39,6 +39,9 @@ const QUEUE_MAX: usize = THREADS_MAX - 1024;
 const WAITERS_MAX: usize = 4096;
 /// Blocked inserts may take the places in the queue divided by this number.
 const BLOCKED_INSERTS_DIVISOR: usize = 4;
+/// Each stream occupies a thread, so a large memory budget must not allow more of them.
+const DOWNLOADS_MAX: usize = 256;
+const IMPORTS_MAX: usize = 128;
 /// Administrative calls that run at the same time.
 const ADMIN_CALLS_MAX: usize = 16;
 
@@ -53,7 +56,14 @@ pub enum PermitKind {
     Wait,
     /// To take a place in the queue for an insert that has to wait for a lock or for background work.
     BlockedInsert,
+    /// To stream a response.
+    Download,
+    /// To receive an import. So slow readers take no place of an import.
+    Import,
 }
+
+/// The number of permits for each [`PermitKind`].
+type PermitCounts = [usize; 6];
 
 /// The permits of one kind in a pool.
 #[derive(Debug)]
@@ -70,7 +80,7 @@ struct PermitPool {
     /// The name of the tenant. Empty for the permits of all clients.
     tenant_name: Arc<str>,
     /// The permits for each [`PermitKind`].
-    permits: [PermitSet; 4],
+    permits: [PermitSet; 6],
     /// Limits how many long operations use the processors at the same time.
     cpu: CpuSemaphore,
     /// The access to the memory budget.
@@ -80,7 +90,7 @@ struct PermitPool {
 impl PermitPool {
     fn new(
         name: &str,
-        permit_counts: [usize; 4],
+        permit_counts: PermitCounts,
         cpu_permits: usize,
         memory: MemoryAccount,
     ) -> Arc<Self> {
@@ -102,8 +112,8 @@ pub enum AdmissionPermit {
     Call { _tenant: Option<OwnedSemaphorePermit>, _global: OwnedSemaphorePermit },
     /// A permit of an administrative call.
     Admin { _permit: OwnedSemaphorePermit },
-    /// The memory of a stream.
-    Stream { _memory: MemoryGrant },
+    /// The place and the memory of a stream.
+    Stream { _place: Box<AdmissionPermit>, _memory: MemoryGrant },
 }
 
 /// A CPU permit of the tenant, if the caller has one, and one of all clients.
@@ -241,7 +251,7 @@ pub struct PermitPools {
     /// Separate permits, so that administrative calls can run on an overloaded server.
     administration: Arc<Semaphore>,
     /// The number of permits that a tenant gets for each [`PermitKind`].
-    tenant_permit_counts: [usize; 4],
+    tenant_permit_counts: PermitCounts,
     /// The number of CPU permits that a tenant gets.
     tenant_cpu_permit_count: usize,
     /// The pools by the name of their tenant. Each is created at its first use, and never removed.
@@ -267,21 +277,29 @@ impl PermitPools {
     fn for_processors(limits: &Limits, memory: Arc<MemoryBudget>, processors: usize) -> Self {
         let call_permit_count = (limits.calls_max as usize).min(QUEUE_MAX);
         let queue_permit_count = (call_permit_count + limits.queue_max as usize).min(QUEUE_MAX);
+        // Streams alone leave room for a call that reads the largest document.
+        let stream_count = (memory.bytes() / 5 * 2 / THREAD_BYTES) as usize;
         let permit_counts = [
             queue_permit_count,
             call_permit_count,
             WAITERS_MAX,
             queue_permit_count.div_ceil(BLOCKED_INSERTS_DIVISOR),
+            stream_count.min(DOWNLOADS_MAX),
+            stream_count.min(IMPORTS_MAX),
         ];
         let tenant_share =
             |count: usize| ((count as f64 * limits.tenant_share_max.min(1.0)) as usize).max(1);
+        let mut tenant_permit_counts = permit_counts.map(tenant_share);
+        // The slow readers of two tenants leave some downloads to a third.
+        let downloads = &mut tenant_permit_counts[PermitKind::Download as usize];
+        *downloads -= *downloads / 8;
         PermitPools {
             limits: limits.clone(),
             global: PermitPool::new("", permit_counts, call_permit_count, memory.account(None)),
             memory,
             processors,
             administration: Arc::new(Semaphore::new(ADMIN_CALLS_MAX)),
-            tenant_permit_counts: permit_counts.map(tenant_share),
+            tenant_permit_counts,
             tenant_cpu_permit_count: tenant_share(processors),
             tenants: Mutex::default(),
         }
@@ -352,9 +370,8 @@ mod tests {
         for (calls_max, queue_max) in [(64, u32::MAX), (u32::MAX, 1)] {
             let limits = Limits { calls_max, queue_max, ..Limits::default() };
             let permits = PermitPools::new(&limits, 0).for_tenant(None);
-            let blocked_threads_max = permits.capacity(PermitKind::Queue)
-                + memory::STREAMS_MAX as usize
-                + ADMIN_CALLS_MAX;
+            let blocked_threads_max =
+                permits.capacity(PermitKind::Queue) + DOWNLOADS_MAX + IMPORTS_MAX + ADMIN_CALLS_MAX;
             assert!(blocked_threads_max + 512 < THREADS_MAX, "{blocked_threads_max}");
             assert!(permits.capacity(PermitKind::Call) <= permits.capacity(PermitKind::Queue));
         }

@@ -5,11 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use blockdb::unstable::access::AccessGuard;
+use blockdb::unstable::supervision::MemoryCharge;
 use blockdb::{Code, Error, Result};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use crate::requests::admission::memory::WorkMemory;
+use crate::requests::admission::memory::RequestId;
 use crate::requests::cancelled_writes::NumberedWrite;
 use crate::requests::traffic::{RequestSubjects, TrafficCounters};
 use crate::transport::connections::ConnectionActivity;
@@ -36,8 +37,10 @@ pub struct RequestClient {
     pub(crate) connection: OnceLock<Weak<ConnectionActivity>>,
     /// The token and the collection for which the request counts.
     pub(crate) traffic_account: RequestSubjects,
-    /// Reserves the memory that the calls of the request need.
-    pub(crate) work_memory: WorkMemory,
+    /// The id of the request in the memory budget.
+    pub(crate) memory_id: RequestId,
+    /// The charges for the result of its last call, until the response is counted in their place.
+    result_memory: Mutex<Vec<MemoryCharge>>,
 }
 
 fn client_gone_error() -> Error {
@@ -49,6 +52,16 @@ impl RequestClient {
     pub fn set_caller(&self, caller: &Arc<AccessGuard>) {
         // A request that is answered twice, by this node and by the leader, has the same caller.
         let _ = self.caller.set(caller.clone());
+    }
+
+    /// Keeps `charges` until the response is counted.
+    pub(crate) fn keep_result_memory(&self, charges: Vec<MemoryCharge>) {
+        self.result_memory.lock().unwrap_or_else(PoisonError::into_inner).extend(charges);
+    }
+
+    /// Takes the charges of [`RequestClient::keep_result_memory`].
+    pub(crate) fn take_result_memory(&self) -> Vec<MemoryCharge> {
+        std::mem::take(&mut self.result_memory.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// The account of the request with its caller. Call this when the request has been admitted or refused.

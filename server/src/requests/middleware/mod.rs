@@ -265,7 +265,7 @@ impl Middleware {
             DefaultBodyLimit::disable().apply(&mut request);
             let is_stream = has_streamed_body(&request);
             if !is_stream {
-                let memory = Arc::new(self.server.app.permit_pools.load().memory().begin_body());
+                let memory = self.server.app.body_memory(request.extensions());
                 request.extensions_mut().insert(memory.clone());
                 meter = Some(Arc::new(BodyMeter::new(memory, limits, class.protocol)));
             }

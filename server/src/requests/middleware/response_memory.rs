@@ -5,7 +5,7 @@ use blockdb::Result;
 use bytes::Bytes;
 
 use super::RequestClient;
-use crate::requests::admission::memory::{MemoryAccount, MemoryGrant, MemoryUse, no_room_error};
+use crate::requests::admission::memory::{Claim, MemoryAccount, MemoryGrant, no_room_error};
 
 /// Smaller parts are not counted, because the buffers of a connection hold as much.
 const COUNTED_BYTES_MIN: u64 = 64 << 10;
@@ -57,15 +57,17 @@ impl ResponseMemory {
     }
 
     fn reserve(&mut self, client: &RequestClient, bytes: u64) -> Result<Option<MemoryGrant>> {
-        let may_refuse = std::mem::take(&mut self.may_refuse);
+        // The response takes the place of the charges for its result. These end after it is counted.
+        let result_memory = client.take_result_memory();
+        let may_refuse = std::mem::take(&mut self.may_refuse) && result_memory.is_empty();
         if bytes < COUNTED_BYTES_MIN {
             return Ok(None);
         }
         let account = self.account.of_tenant(client.tenant_name());
         if !may_refuse {
-            return Ok(Some(account.count_output(bytes)));
+            return Ok(Some(account.count(bytes)));
         }
-        let memory = account.try_reserve(MemoryUse::Output, bytes);
+        let memory = account.try_charge(Claim::Input, bytes);
         memory.map(Some).ok_or_else(|| no_room_error("the response"))
     }
 }

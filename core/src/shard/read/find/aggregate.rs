@@ -8,8 +8,8 @@ use super::{QueryExecution, ShardQuery, record_index_use};
 use crate::collection::added_defaults::AddedDefault;
 use crate::document::Document;
 use crate::error::Result;
+use crate::host::memory::MemoryReservation;
 use crate::host::parallel::Workers;
-use crate::host::supervision::MemoryReservation;
 use crate::ledger::BorrowedLeaf;
 use crate::query::{
     self, Aggregation, Aggregator, Filter, GroupWriter, IndexFields, Sort, Target, Warning,

@@ -5,8 +5,8 @@ use std::cell::OnceCell;
 use crate::collection::added_defaults::{AddedDefault, filled_document};
 use crate::document::{Document, DocumentRef, Value};
 use crate::error::{Code, Error, Result};
-use crate::host::supervision;
 use crate::ledger::{BorrowedBody, BorrowedLeaf};
+use crate::query::decoding::charge_decoding;
 use crate::query::source::{format_transaction_id, u64_to_int_value};
 use crate::query::{FieldPath, PathValues, RecordSource};
 
@@ -19,14 +19,17 @@ pub(super) struct LeafRecord<'a> {
     filled: OnceCell<Option<Document>>,
 }
 
-/// Calls `read` with the values of a record. Large documents take turns, so `read` must not wait for memory.
+/// Calls `read` with the values of a record.
 #[inline]
 pub(super) fn read_record<T>(
     leaf: &BorrowedLeaf<'_>,
     defaults: &[AddedDefault],
     read: impl FnOnce(&LeafRecord<'_>) -> Result<T>,
 ) -> Result<T> {
-    let _turn = supervision::admit_decoding(document_bytes(leaf))?;
+    let _memory = match leaf.body {
+        BorrowedBody::Live { body, .. } => Some(charge_decoding(body)?),
+        _ => None,
+    };
     read(&LeafRecord { leaf, defaults, filled: OnceCell::new() })
 }
 

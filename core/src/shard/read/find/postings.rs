@@ -8,7 +8,8 @@ use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use crate::error::Result;
-use crate::host::supervision::{self, MemoryReservation};
+use crate::host::memory::MemoryReservation;
+use crate::host::supervision;
 use crate::lsm::{TableSet, TableSetScan};
 use crate::proof::Erasures;
 use crate::query::words::WordLookup;

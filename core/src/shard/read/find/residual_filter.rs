@@ -6,7 +6,7 @@ use super::leaf_record::{document_bytes, read_record};
 use super::superseded_revisions::{SupersededRecords, SupersededSet};
 use super::{ReadCounts, TypeMismatchTracker};
 use crate::error::Result;
-use crate::host::{non_blocking, supervision};
+use crate::host::non_blocking;
 use crate::ledger::{BorrowedBody, BorrowedLeaf, LedgerReader, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::query::Filter;
@@ -55,7 +55,6 @@ impl ResidualFilter {
             return Ok(false);
         }
         non_blocking::charge_examined_bytes(document_bytes(leaf))?;
-        supervision::count_document(document_bytes(leaf))?;
         let Some(superseded) = &self.superseded else { return Ok(true) };
         match known_superseded.filter(|set| set.covers(&(leaf.seq..leaf.seq + 1))) {
             Some(set) => Ok(set.is_empty() || !set.contains(leaf.seq)),

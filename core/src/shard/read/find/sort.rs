@@ -9,7 +9,7 @@ use super::matches::MatchIter;
 use super::{BATCH_RECORDS_MAX, ReadCounts, TypeMismatchTracker};
 use crate::collection::added_defaults::AddedDefault;
 use crate::error::{Error, Result};
-use crate::host::supervision::MemoryReservation;
+use crate::host::memory::MemoryReservation;
 use crate::ledger::{LedgerBodySlot, LedgerReader, StoredLeaf};
 use crate::limits::SORT_BYTES_MAX;
 use crate::query::Sort;

@@ -189,7 +189,7 @@ impl CollectionView {
         for _ in 0..FIELD_NAME_SAMPLE_RECORDS_MAX {
             let slot = records.next_record()?.map(|leaf| leaf.body_slot);
             let Some(LedgerBodySlot::Live { body, .. }) = slot else { break };
-            let turn = crate::host::supervision::admit_decoding(body.len())?;
+            let memory = query::decoding::charge_decoding(&body)?;
             let document = Document::from_trusted(body).try_to_object()?;
             if !query::PathValues::in_object(&document, &probe.path).is_missing() {
                 break;
@@ -197,7 +197,7 @@ impl CollectionView {
             let is_list = misspelled_fields::is_list_of_fields(name, &document);
             let suggestion = misspelled_fields::find_similar_path(name, &Value::Object(document))
                 .or_else(|| misspelled_fields::query_name_of_metadata(name));
-            drop(turn);
+            drop(memory);
             // A filter can name both spellings on purpose.
             let is_in_query = |suggestion: &str| {
                 suggestion == name

@@ -27,7 +27,7 @@ use crate::http::call::{HttpCall, media_type_error};
 use crate::http::response::{JSON, NDJSON, OCTET_STREAM, serialize_response};
 use crate::http::route::{HttpResult, Route, collection_route};
 use crate::http::schema::{binary_schema, bool_schema, schema_ref, text_schema};
-use crate::requests::admission::memory::MemoryUse;
+use crate::requests::admission::PermitKind;
 use crate::requests::import::{ImportDecoder, ImportElement, ImportRequest};
 use crate::requests::problem::HttpProblem;
 
@@ -102,12 +102,12 @@ async fn import(mut call: HttpCall) -> HttpResult {
         }
     }
     let import = parse_import_request(&call)?;
-    let permit = call.app.admit_stream(MemoryUse::Import).await?;
+    let permit = call.app.admit_stream(PermitKind::Import).await?;
     let (chunk_sender, chunk_receiver) = mpsc::channel(BUFFERED_CHUNKS);
     let lines = LineReader::new(
         chunk_receiver,
         import.skip_policy.on_error,
-        call.app.caller_permits().memory().clone(),
+        call.app.memory_of(call.app.client.as_ref()),
     );
     // In lines, a bracket is more likely the beginning of a text such as `[INFO]` than that of an array.
     let has_arrays = call.media_type() == JSON;
