@@ -3,8 +3,8 @@
 //!
 //! | what | where it is charged | until |
 //! |---|---|---|
-//! | a large body | [`charge_body`], where it leaves the ledger or the pending records, before it is read | its last slice is dropped |
-//! | the writes and locks of a transaction | [`TransactionMemory`] | the transaction ends |
+//! | a large body | `charge_body`, where it leaves the ledger or the pending records, before it is read | its last slice is dropped |
+//! | the writes and locks of a transaction | `TransactionMemory` | the transaction ends |
 //! | sorts, groups, pages, batches and decoded values | [`MemoryReservation`] | it is dropped |
 //!
 //! An operation waits for room unless it holds a lock. Then it is refused, so no such wait is part of a deadlock.

@@ -298,7 +298,7 @@ async fn serve(
         Err(missing) => return Ok(StopReason::NeedsCopy(Some(missing))),
     };
     // Report that the server is ready, with the warnings about its settings.
-    if !opened_db.can_sign() {
+    if !opened_db.can_sign() && !opened_db.database().status().is_read_only {
         tracing::warn!("the signing key is missing: nothing is signed");
     }
     // Before a backup, its job asks for the settings to be read again, and waits until the request is dropped.

@@ -17,7 +17,7 @@ use crate::serving::TestServer;
 
 /// Numbers in the large record. An unoptimised build takes more than 100 ms to convert them. They have one digit,
 /// because sending the text must take much less time than converting it.
-const NUMBER_COUNT: usize = 2_000_000;
+const NUMBER_COUNT: usize = 1_990_000;
 
 /// The processor time that the current thread has used.
 fn thread_cpu_time() -> Duration {

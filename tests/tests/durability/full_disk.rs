@@ -350,13 +350,11 @@ fn the_single_file_of_an_earlier_reserve_becomes_pieces_on_a_full_disk() {
 fn a_server_whose_reserve_frees_nothing_opens_for_reading_and_says_why() {
     let mut server = Server::start(0, None);
     server.load(50);
-    // A snapshot keeps the space of the pieces, as if they were gone.
-    let disk = &server.machine.disk;
-    for piece in disk.files().iter().filter(|path| path.starts_with(RESERVE_PATH)) {
-        disk.unlink(piece).unwrap();
-    }
-    disk.sync_dir(RESERVE_PATH.as_ref()).unwrap();
-    server.restart_on_full_disk();
+    // With a snapshot, no deletion frees any space.
+    let disk = server.machine.disk.process_crash_image();
+    disk.set_capacity(Some(0));
+    server.machine = server.machine.with_disk(disk, 1);
+    server.db = server.machine.options().process_kind(SERVER).open(DB_DIR).unwrap();
     server.check_records();
     let error = server.insert("kept").unwrap_err();
     assert_eq!(error.code(), Code::StorageFull);

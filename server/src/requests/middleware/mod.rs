@@ -7,6 +7,7 @@ mod client;
 pub mod deadline;
 mod endpoint;
 mod idle_timeout;
+mod message_memory;
 mod request_effect;
 pub mod request_limits;
 mod response_body;
@@ -51,6 +52,7 @@ pub use client::RequestClient;
 pub use endpoint::Endpoint;
 pub use idle_timeout::BodyIdleError;
 use idle_timeout::IdleTimeoutBody;
+use message_memory::MessageMemory;
 pub use request_effect::RequestEffect;
 use response_body::AbortStyle;
 pub use response_body::GuardedBody;
@@ -260,6 +262,7 @@ impl Middleware {
             request.extensions_mut().insert(ProxiedClientIp(client));
         }
         let mut meter = None;
+        let mut message_memory = None;
         if !request.body().is_end_stream() {
             // Axum's limit is replaced by the limits below. A stream has no limit for its whole body.
             DefaultBodyLimit::disable().apply(&mut request);
@@ -268,6 +271,10 @@ impl Middleware {
                 let memory = self.server.app.body_memory(request.extensions());
                 request.extensions_mut().insert(memory.clone());
                 meter = Some(Arc::new(BodyMeter::new(memory, limits, class.protocol)));
+            }
+            if let (Protocol::Grpc, Some(client)) = (class.protocol, request.extensions().get()) {
+                let account = self.server.app.permit_pools.load().memory().clone();
+                message_memory = Some(MessageMemory::new(account, Arc::clone(client), is_stream));
             }
             let idle_timeout = duration_from_ms(limits.idle_ms);
             let meter = meter.clone();
@@ -283,7 +290,11 @@ impl Middleware {
                     Some(server) => Body::new(ShutdownAwareBody::new(metered_body, server)),
                     None => metered_body,
                 };
-                Body::new(IdleTimeoutBody::new(shutdown_aware, idle_timeout))
+                let body = Body::new(IdleTimeoutBody::new(shutdown_aware, idle_timeout));
+                match &message_memory {
+                    Some(memory) => memory.clone().charge_messages_of(body),
+                    None => body,
+                }
             });
         }
         let route_future = async { self.routes.route(request, class.protocol).await };

@@ -1,6 +1,6 @@
 //! The memory budget of all requests in progress. Each charge counts for all callers, and for the caller's tenant.
 //!
-//! Bytes enter at two doors. The middleware charges the body of a request ([`BodyMemory`]), and the engine charges what
+//! Bytes enter at two doors. The middleware charges the body of a request, and the engine charges what
 //! it reads or keeps for a call (`host/memory.rs` there). `room.rs` says which charges fit. Commits, background jobs and
 //! Raft do not use the budget.
 

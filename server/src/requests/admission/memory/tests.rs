@@ -149,10 +149,12 @@ async fn no_order_of_charges_exceeds_the_budget_loses_bytes_or_waits_for_ever() 
             let steps: Vec<_> = (0..1 + below(5)).map(|_| (2 + below(24), below(10))).collect();
             async move {
                 let mut grants = Vec::new();
-                for (mib, pause_ms) in steps {
+                for (mib, turn_count) in steps {
                     grants.push(account.charge(Claim::Work, mib * MIB).await.ok()?);
                     assert!(account.budget.lock().all.usage.bytes <= 196 * MIB, "seed {seed}");
-                    tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+                    for _ in 0..turn_count {
+                        tokio::task::yield_now().await;
+                    }
                 }
                 Some(())
             }
