@@ -64,10 +64,12 @@ fn await_idle(server: &ServerProcess, time_max: Duration) {
 
 #[test]
 fn no_route_takes_more_memory_than_the_formula_with_slow_clients_and_large_documents() {
+    // The buffers of 64 connections need room in the short form too.
     let scale = Scale::current();
+    let scale = Scale { database_mib: scale.database_mib.max(64), ..scale };
     let (text_bytes, time_max) = match scale.has_cap {
         true => ((16 << 20) - 64, Duration::from_secs(20)),
-        false => (4 << 20, Duration::from_millis(600)),
+        false => (3 << 20, Duration::from_millis(600)),
     };
     let folder = tempfile::tempdir().unwrap();
     let (_cap, server) = start_server(folder.path(), &scale, 2);
@@ -82,7 +84,9 @@ fn no_route_takes_more_memory_than_the_formula_with_slow_clients_and_large_docum
 
     let runtime = Runtime::new().unwrap();
     let mut large_response_count = 0;
-    for sample in all_requests(&document) {
+    // A text in `BLOCKDB_ROUTES` selects some paths, to examine a failure.
+    let selection = std::env::var("BLOCKDB_ROUTES").unwrap_or_default();
+    for sample in all_requests(&document).into_iter().filter(|it| it.path.contains(&selection)) {
         if sample.is_write {
             let options = CollectionOptions::new().if_not_exists(true).revisions(true);
             db.create_collection(WRITTEN_COLLECTION, options).unwrap();
@@ -104,5 +108,6 @@ fn no_route_takes_more_memory_than_the_formula_with_slow_clients_and_large_docum
         assert_eq!(files.count().unwrap(), 3, "small calls run during {name}");
         drop(clients);
     }
-    assert!(large_response_count >= 30, "only {large_response_count} requests read a document");
+    let count_min = if selection.is_empty() { 30 } else { 0 };
+    assert!(large_response_count >= count_min, "only {large_response_count} have read a document");
 }

@@ -1,11 +1,10 @@
 //! Charges the large messages of a gRPC request before they are decoded. The request waits until there is room.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::body::Body;
 use blockdb::api::remote::status::status_from_error;
 use blockdb::unstable::limits::MESSAGE_BYTES_MAX;
-use blockdb::unstable::supervision::MEMORY_STEP_BYTES;
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
 
@@ -14,16 +13,17 @@ use crate::requests::admission::memory::{Claim, MemoryAccount, MemoryGrant};
 
 /// A message begins with a flag and its length (gRPC over HTTP/2, "Length-Prefixed-Message").
 const PREFIX_BYTES: usize = 5;
-/// A message is in memory as its decoded form and as a log entry. In a stream, its batch is charged for the latter, and
-/// this charge covers the received bytes instead.
-const MESSAGE_COPIES: u64 = 2;
+/// Smaller messages are not charged. The clients of BlockDB end a message of an import after 1 MiB.
+const FREE_MESSAGE_BYTES: u64 = 2 << 20;
+/// A message is in memory as it was received, as its fields, as documents and as a log entry.
+const MESSAGE_COPIES: u64 = 4;
 
-/// The memory of the newest large message of a request.
+/// The memory of the large messages of a request.
 pub struct MessageMemory {
     account: MemoryAccount,
     client: Arc<RequestClient>,
     /// A message of a stream is charged before it is received. Others are charged when they are complete, because
-    /// their connection would hold up further calls meanwhile, and `BodyMeter` charges them until then.
+    /// their connection would hold up further calls meanwhile. `BodyMeter` charges their received bytes.
     is_stream: bool,
     grant: Mutex<Option<MemoryGrant>>,
 }
@@ -38,27 +38,34 @@ impl MessageMemory {
     pub fn charge_messages_of(self: Arc<Self>, body: Body) -> Body {
         let state = (body.into_data_stream(), MessageCursor::default(), self);
         Body::from_stream(stream::try_unfold(state, async |(mut chunks, mut cursor, memory)| {
+            if memory.is_stream && cursor.remaining_bytes == 0 {
+                // The import has taken all messages so far. Only the buffer of the decoder stays.
+                memory.grant().iter_mut().for_each(|it| it.shrink_to(cursor.longest_bytes));
+            }
             let Some(chunk): Option<Bytes> = chunks.try_next().await? else { return Ok(None) };
-            let sizes = cursor.advance(&chunk);
-            memory
-                .charge(if memory.is_stream { sizes.begun_bytes } else { sizes.ended_bytes })
-                .await?;
+            memory.charge(cursor.advance(&chunk)).await?;
             Ok::<_, axum::Error>(Some((chunk, (chunks, cursor, memory))))
         }))
     }
 
-    async fn charge(&self, message_bytes: u64) -> Result<(), axum::Error> {
+    async fn charge(&self, sizes: MessageSizes) -> Result<(), axum::Error> {
+        let (message_bytes, copies) = match self.is_stream {
+            true => (sizes.begun_bytes, MESSAGE_COPIES),
+            false => (sizes.ended_bytes, MESSAGE_COPIES - 1),
+        };
         // The decoder refuses a message that is too large.
-        if message_bytes <= MEMORY_STEP_BYTES || message_bytes > MESSAGE_BYTES_MAX as u64 {
+        if message_bytes <= FREE_MESSAGE_BYTES || message_bytes > MESSAGE_BYTES_MAX as u64 {
             return Ok(());
         }
-        let slot = || self.grant.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(slot().take());
         let account =
             self.account.of_tenant(self.client.tenant_name()).of_request(self.client.memory_id);
-        let grant = account.charge(Claim::Work, MESSAGE_COPIES * message_bytes).await;
-        *slot() = Some(grant.map_err(|error| axum::Error::new(status_from_error(&error)))?);
+        let grant = account.charge(Claim::Work, copies * message_bytes).await;
+        *self.grant() = Some(grant.map_err(|error| axum::Error::new(status_from_error(&error)))?);
         Ok(())
+    }
+
+    fn grant(&self) -> MutexGuard<'_, Option<MemoryGrant>> {
+        self.grant.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -70,6 +77,8 @@ struct MessageCursor {
     /// The length of the current message, and how much of it is still to come.
     message_bytes: u64,
     remaining_bytes: u64,
+    /// The length of the longest message so far.
+    longest_bytes: u64,
 }
 
 /// The lengths of the longest message that has begun in a chunk, and of the longest that has ended in it.
@@ -99,6 +108,7 @@ impl MessageCursor {
                 self.prefix.clear();
                 self.message_bytes = u32::from_be_bytes([a, b, c, d]).into();
                 self.remaining_bytes = self.message_bytes;
+                self.longest_bytes = self.longest_bytes.max(self.message_bytes);
                 sizes.begun_bytes = sizes.begun_bytes.max(self.message_bytes);
             }
         }

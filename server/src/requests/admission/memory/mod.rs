@@ -201,16 +201,25 @@ pub struct MemoryGrant {
     pub is_scarce: bool,
 }
 
-impl Drop for MemoryGrant {
-    fn drop(&mut self) {
-        if self.demand.bytes == 0 {
+impl MemoryGrant {
+    /// Releases all but `bytes`.
+    pub fn shrink_to(&mut self, bytes: u64) {
+        if bytes >= self.demand.bytes {
             return;
         }
+        let released = Demand { bytes: self.demand.bytes - bytes, ..self.demand.clone() };
+        self.demand.bytes = bytes;
         let mut accounts = self.budget.lock();
-        accounts.remove(&self.demand);
-        if self.demand.claim != Claim::SmallBody {
+        accounts.remove(&released);
+        if released.claim != Claim::SmallBody {
             self.budget.serve_waiters(accounts);
         }
+    }
+}
+
+impl Drop for MemoryGrant {
+    fn drop(&mut self) {
+        self.shrink_to(0);
     }
 }
 
