@@ -65,3 +65,28 @@ fn inserts_that_wait_for_a_lock_leave_the_queue_to_other_calls() {
         }
     });
 }
+
+#[test]
+fn a_transaction_without_room_is_refused_and_its_function_runs_again() {
+    let server = TestServer::start_with_new_db(|config| config.limits.bodies_bytes_max = 64 << 20);
+    server.db.create_collection("events", Default::default()).unwrap();
+    let client = blockdb::Db::connect(&server.url).unwrap();
+    let write = |transaction: &blockdb::Transaction, mib: usize| {
+        let events = transaction.collection("events");
+        (0..mib).try_for_each(|_| events.insert(doc! { "text": "x".repeat(1 << 20) }).map(drop))
+    };
+    let first = client.begin(serving::tx_options_without_timeouts()).unwrap();
+    write(&first, 28).unwrap();
+    let mut first = Some(first);
+    let mut refusals = Vec::new();
+    client
+        .transaction(|transaction| {
+            write(transaction, 6).inspect_err(|error| {
+                refusals.push(error.code());
+                first.take().into_iter().for_each(|first| drop(first.commit().unwrap()));
+            })
+        })
+        .unwrap();
+    assert_eq!(refusals, [blockdb::Code::Conflict]);
+    assert_eq!(client.collection("events").count().unwrap(), 28 + 6);
+}

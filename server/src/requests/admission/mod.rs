@@ -28,7 +28,7 @@ use crate::config::Limits;
 
 use cpu_semaphore::{CpuPermit, CpuSemaphore};
 use memory::{MemoryAccount, MemoryBudget, MemoryGrant, THREAD_BYTES};
-pub use supervisor::CallSupervisor;
+pub use supervisor::{CallSupervisor, note_open_transaction};
 
 /// Threads for blocking work, such as calls of the database and streams. They are started on demand.
 pub const THREADS_MAX: usize = 4096;

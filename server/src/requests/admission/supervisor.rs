@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use blockdb::Result;
 use blockdb::unstable::supervision::{
     self, CallerCheck, HelperPermit, MemoryCharge, MemoryClaim, Supervisor,
 };
+use blockdb::{Code, Error, Result};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -24,6 +24,17 @@ const TIME_SLICE: Duration = Duration::from_millis(10);
 /// A call for which the memory has no room is refused after this many checks, which are some thousand records.
 const CHECKS_WITHOUT_ROOM_MAX: u32 = 64;
 
+thread_local! {
+    /// Whether the call on this thread belongs to a transaction that its client keeps open.
+    static IS_IN_OPEN_TRANSACTION: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Must be called when a call uses a transaction that its client keeps open. A refusal of memory ends this transaction.
+/// So it is then a `conflict`, after which clients run their function again.
+pub fn note_open_transaction() {
+    IS_IN_OPEN_TRANSACTION.set(true);
+}
+
 /// A call on a thread for blocking work.
 /// Only this thread uses it, so the cells need no lock.
 #[derive(Debug)]
@@ -37,8 +48,6 @@ pub struct CallSupervisor {
     had_cpu_permit: Cell<bool>,
     /// When the call has to acquire a CPU permit again.
     slice_end: Cell<Instant>,
-    /// Whether the call has begun with a permit. The others are limited in number, as streams are.
-    began_as_short_call: bool,
     /// The memory of the thread and its buffers, once the call has returned its permit.
     long_call_memory: OnceCell<MemoryGrant>,
     /// How often the call has found no room for this.
@@ -60,6 +69,8 @@ struct CallerHandle {
     client: Option<Arc<RequestClient>>,
     /// Whether the call ends when its client disconnects.
     cancel_on_disconnect: bool,
+    /// Whether the call has begun with a permit. The others are limited in number, as streams are.
+    began_as_short_call: bool,
 }
 
 impl CallerHandle {
@@ -85,18 +96,24 @@ impl CallerHandle {
         before_wait: impl FnOnce() -> Option<Handle>,
     ) -> Result<Option<MemoryCharge>> {
         self.memory.check_request_size(bytes)?;
-        let (claim, subject) = match claim {
-            MemoryClaim::Work => (Claim::Work, "this call"),
-            MemoryClaim::UnderLock => (Claim::UnderLock, "this call"),
-            MemoryClaim::Transaction { held_bytes } => {
-                (Claim::Transaction { held_bytes }, "a larger transaction")
+        let can_wait = claim == MemoryClaim::Work;
+        let claim = match claim {
+            // An import continues without its client, and waits for no reader.
+            MemoryClaim::Work if self.began_as_short_call || !self.cancel_on_disconnect => {
+                Claim::Work
             }
+            MemoryClaim::Work => Claim::StreamedWork,
+            MemoryClaim::UnderLock => Claim::UnderLock,
+            MemoryClaim::Transaction { held_bytes } => Claim::Transaction { held_bytes },
         };
         let grant = match self.memory.try_charge(claim, bytes) {
             Some(grant) => grant,
+            None if !can_wait && IS_IN_OPEN_TRANSACTION.get() => {
+                return Err(Error::new(Code::Conflict, no_room_error("this transaction").detail()));
+            }
             None => {
-                let runtime = (claim == Claim::Work).then(before_wait).flatten();
-                let runtime = runtime.ok_or_else(|| no_room_error(subject))?;
+                let runtime = can_wait.then(before_wait).flatten();
+                let runtime = runtime.ok_or_else(|| no_room_error("this call"))?;
                 runtime.block_on(self.wait_for(self.memory.charge(claim, bytes)))?
             }
         };
@@ -142,12 +159,17 @@ impl CallSupervisor {
         let request = client.as_ref().map_or_else(RequestId::default, |client| client.memory_id);
         let memory = permits.memory().of_request(request);
         CallSupervisor {
-            caller: CallerHandle { permits, memory, client, cancel_on_disconnect },
+            caller: CallerHandle {
+                permits,
+                memory,
+                client,
+                cancel_on_disconnect,
+                began_as_short_call: false,
+            },
             call_permit: RefCell::default(),
             cpu_permit: RefCell::default(),
             had_cpu_permit: Cell::default(),
             slice_end: Cell::new(Instant::now()),
-            began_as_short_call: false,
             long_call_memory: OnceCell::new(),
             checks_without_room: Cell::default(),
             kept_memory: RefCell::default(),
@@ -157,8 +179,9 @@ impl CallSupervisor {
 
     /// Runs `work` on the current thread. `permit` is for a short call, and streams need none.
     pub fn supervise<T>(mut self, permit: Option<AdmissionPermit>, work: impl FnOnce() -> T) -> T {
-        self.began_as_short_call = permit.is_some();
+        self.caller.began_as_short_call = permit.is_some();
         self.call_permit.replace(permit);
+        IS_IN_OPEN_TRANSACTION.set(false);
         if !self.caller.permits.has_tenant() {
             self.slice_end.set(Instant::now() + SHORT_CALL_MAX);
         }
@@ -176,7 +199,7 @@ impl CallSupervisor {
 
     /// Reserves the memory with which the call may let other calls begin. Returns whether it has this memory.
     fn try_become_long_call(&self) -> bool {
-        if !self.began_as_short_call || self.long_call_memory.get().is_some() {
+        if !self.caller.began_as_short_call || self.long_call_memory.get().is_some() {
             return true;
         }
         let grant = self.caller.permits.memory().try_charge(Claim::Input, THREAD_BYTES);
@@ -193,7 +216,9 @@ impl Drop for CallSupervisor {
     fn drop(&mut self) {
         self.caller.memory.pause();
         // A stream has sent its result by now.
-        if let Some(client) = self.caller.client.as_ref().filter(|_| self.began_as_short_call) {
+        if let Some(client) =
+            self.caller.client.as_ref().filter(|_| self.caller.began_as_short_call)
+        {
             client.keep_result_memory(self.kept_memory.take());
         }
     }
@@ -203,7 +228,7 @@ impl Supervisor for CallSupervisor {
     fn check_cancelled(&self) -> Result<()> {
         self.check_caller_connected()?;
         // One large document must not occupy memory for the rest of a long stream.
-        if !self.is_kept_memory_recent.take() && !self.began_as_short_call {
+        if !self.is_kept_memory_recent.take() && !self.caller.began_as_short_call {
             self.kept_memory.take();
         }
         if Instant::now() < self.slice_end.get() {

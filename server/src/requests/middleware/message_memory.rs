@@ -60,6 +60,10 @@ impl MessageMemory {
         let account =
             self.account.of_tenant(self.client.tenant_name()).of_request(self.client.memory_id);
         let grant = account.charge(Claim::Work, copies * message_bytes).await;
+        if self.is_stream {
+            // The rest of the message can take long.
+            account.pause();
+        }
         *self.grant() = Some(grant.map_err(|error| axum::Error::new(status_from_error(&error)))?);
         Ok(())
     }

@@ -18,6 +18,7 @@ use blockdb::{
 use tokio::time::Instant;
 
 use self::outcomes::{RecentOutcome, RecentOutcomes};
+use crate::requests::admission::note_open_transaction;
 use crate::transport::connections::ConnectionActivity;
 
 /// A transaction is rolled back after this time without a call.
@@ -188,6 +189,7 @@ impl OpenTransactions {
     /// `conflict` if another server can take over, which does not know it. Fails with `invalid_argument` if it
     /// was committed, so that the client does not repeat it and write everything twice.
     pub fn acquire(&self, id: &str) -> Result<TransactionInUse> {
+        note_open_transaction();
         let Some(in_use) = self.try_acquire(id) else {
             if self.outcome(id).is_ok_and(|state| state == COMMITTED) {
                 return Err(Error::invalid(format!("transaction {id} was committed")));

@@ -45,8 +45,7 @@ impl Account {
         if admits(demand.claim) {
             return Some(self);
         }
-        let may_finish = demand.claim == Claim::Work
-            && held_bytes > MEMORY_STEP_BYTES
+        let may_finish = room.admits_finisher(self.usage, demand.claim, held_bytes)
             && (self.finisher.is_none() || self.finisher == demand.request);
         (may_finish && admits(Claim::UnderLock))
             .then_some(Account { finisher: demand.request, ..self })

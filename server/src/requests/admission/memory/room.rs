@@ -6,8 +6,10 @@
 //! ```
 //!
 //! Work grows while it holds memory, so all requests could wait for each other. Therefore new work stops early, and one
-//! request at a time, the *finisher*, continues. A request that is nearly alone can pass every mark, so that the largest
-//! calls run too.
+//! request at a time, the *finisher*, continues. A request that is nearly alone, apart from open transactions, can pass
+//! every mark. So the largest calls run too.
+
+use blockdb::unstable::supervision::MEMORY_STEP_BYTES;
 
 use crate::config::Limits;
 
@@ -19,6 +21,8 @@ const BUDGET_BYTES_MIN: u64 = 64 << 20;
 pub enum Claim {
     /// Documents, parsed requests, sorts, groups and batches. The request can wait for them.
     Work,
+    /// Work for a streamed response, which a slow client can make last. It leaves more room to others.
+    StreamedWork,
     /// A body, a stream, a long call or a response. It can pass work that waits.
     Input,
     /// Work of a call that holds a lock, and therefore cannot wait.
@@ -78,23 +82,35 @@ impl Room {
 
     /// Whether a request that holds `held_bytes` can get `bytes` more. A finisher has the claim `UnderLock`.
     pub fn admits(&self, usage: Usage, claim: Claim, bytes: u64, held_bytes: u64) -> bool {
-        let fits = |used_bytes: u64, own_bytes: u64, mark: u64, others_max: u64| {
-            used_bytes.saturating_add(bytes) <= mark
-                || used_bytes.saturating_sub(own_bytes) <= others_max
-        };
-        let is_below = |eighths: u64, own_bytes: u64| {
-            fits(usage.bytes, own_bytes, self.eighths(eighths), self.eighths(1))
+        let others_bytes = (usage.bytes - usage.transaction_bytes).saturating_sub(held_bytes);
+        let is_below = |eighths: u64, bytes: u64| {
+            usage.bytes.saturating_add(bytes) <= self.eighths(eighths)
+                || others_bytes <= self.eighths(1)
         };
         match claim {
-            Claim::Work => is_below(5, held_bytes),
-            Claim::Input => is_below(6, held_bytes),
-            Claim::UnderLock => is_below(7, held_bytes),
+            Claim::Work => is_below(5, bytes),
+            // Streams of smaller documents can then pass.
+            Claim::StreamedWork => is_below(5, bytes.saturating_add(bytes / 4)),
+            Claim::Input => is_below(6, bytes),
+            Claim::UnderLock => is_below(7, bytes),
             Claim::Transaction { held_bytes: kept_bytes } => {
                 let half = self.eighths(4);
-                fits(usage.transaction_bytes, kept_bytes, half, half / 8)
-                    && is_below(7, held_bytes + kept_bytes)
+                let is_largest = usage.transaction_bytes.saturating_sub(kept_bytes) <= half / 8;
+                (usage.transaction_bytes + bytes <= half || is_largest) && is_below(7, bytes)
             }
             Claim::SmallBody => usage.small_body_bytes + bytes <= self.small_body_bytes,
+        }
+    }
+
+    /// Whether a request that holds `held_bytes` can become the finisher. One that has not begun can do so too, so that
+    /// it passes slow readers. But its response must not let them fill the account.
+    pub fn admits_finisher(&self, usage: Usage, claim: Claim, held_bytes: u64) -> bool {
+        let has_begun = held_bytes > MEMORY_STEP_BYTES;
+        match claim {
+            Claim::Work => has_begun || usage.bytes < self.eighths(6),
+            // The threads of all streams take less.
+            Claim::StreamedWork => has_begun || usage.bytes < self.eighths(7) / 2,
+            _ => false,
         }
     }
 }

@@ -44,7 +44,7 @@ fn work_leaves_room_to_input_and_input_to_holders_of_locks_and_to_small_bodies()
     let account = default_budget().account(None);
     let grants =
         [Claim::Work, Claim::Input, Claim::UnderLock].map(|it| take_all(&account, it, MIB));
-    assert_eq!(grants.each_ref().map(Vec::len), [160, 32, 32]);
+    assert_eq!(grants.each_ref().map(Vec::len), [160 + 1, 31, 32], "one finisher");
     assert_eq!(account.begin_body().grow_to(MIB).unwrap_err().code(), Code::RateLimited);
     account.begin_body().grow_to(SMALL_BODY_BYTES).unwrap();
 }
@@ -113,11 +113,23 @@ async fn a_wait_that_could_only_end_after_another_wait_is_refused_at_once() {
 }
 
 #[test]
+fn stalled_streams_and_open_transactions_leave_room_for_the_largest_document() {
+    let budget = default_budget();
+    let holders = [1, 3, 12, 48].map(|mib| (Claim::StreamedWork, mib));
+    for (claim, mib) in holders.into_iter().chain([(Claim::Transaction { held_bytes: 0 }, 64)]) {
+        let _stalled = take_all(&budget.account(None), claim, mib * MIB);
+        let read = new_request(&budget, None).try_charge(Claim::Work, 48 * MIB);
+        assert!(read.is_some(), "{claim:?} of {mib} MiB");
+    }
+}
+
+#[test]
 fn slow_readers_stop_the_work_of_their_tenant_only() {
     let budget = default_budget();
-    let stalled = take_all(&budget.account(Some("slow".into())), Claim::Work, 12 * MIB);
-    assert_eq!(stalled.len(), 6);
-    assert!(new_request(&budget, Some("other")).try_charge(Claim::Work, 48 * MIB).is_some());
+    let _stalled = take_all(&budget.account(Some("slow".into())), Claim::StreamedWork, 12 * MIB);
+    assert!(
+        new_request(&budget, Some("other")).try_charge(Claim::StreamedWork, 48 * MIB).is_some()
+    );
 }
 
 #[tokio::test]
