@@ -334,6 +334,6 @@ impl DiskReserve {
     }
 
     fn piece_bytes(&self) -> u64 {
-        (self.sizes.base_bytes / 80).next_multiple_of(PAGE_BYTES).clamp(PAGE_BYTES, PIECE_BYTES_MAX)
+        (self.sizes.base_bytes / 40).next_multiple_of(PAGE_BYTES).clamp(PAGE_BYTES, PIECE_BYTES_MAX)
     }
 }

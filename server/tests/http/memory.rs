@@ -90,3 +90,12 @@ fn a_transaction_without_room_is_refused_and_its_function_runs_again() {
     assert_eq!(refusals, [blockdb::Code::Conflict]);
     assert_eq!(client.collection("events").count().unwrap(), 28 + 6);
 }
+
+#[test]
+fn a_scan_of_the_largest_documents_runs_with_the_smallest_budget() {
+    let server = TestServer::start_with_new_db(|config| config.limits.bodies_bytes_max = 64 << 20);
+    let files = server.db.create_collection("files", Default::default()).unwrap();
+    files.insert_many((0..2).map(|_| doc! { "text": "x".repeat(15 << 20) })).unwrap();
+    let client = blockdb::Db::connect(&server.url).unwrap();
+    assert_eq!(client.collection("files").scan(..).all().unwrap().len(), 2);
+}

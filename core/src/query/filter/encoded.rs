@@ -1,14 +1,14 @@
 //! Checks the limits of a query while it is still encoded. A decoded value needs 32 bytes, and an encoded one can have
 //! a single byte. So a query that exceeds a limit must be refused before it is decoded.
 //!
-//! The counts are never higher than those of `parse.rs`, which checks the same limits exactly. So a filter that is
-//! refused here would also be refused there.
+//! The counts of conditions and lists are never higher than those of `parse.rs`, which checks the same limits exactly.
 
 use super::Filter;
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::{
-    ARGUMENT_VALUES_MAX, FILTER_CONDITIONS_MAX, FILTER_NETWORKS_MAX, FILTER_VALUES_MAX,
+    ARGUMENT_VALUES_MAX, DOCUMENT_VALUES_MAX, FILTER_CONDITIONS_MAX, FILTER_NETWORKS_MAX,
+    FILTER_VALUES_MAX,
 };
 
 // Major types of RFC 8949, section 3.1.
@@ -22,7 +22,7 @@ impl Filter {
     /// Decodes the filter of a client. Fails with `too_large` before it needs memory, if the filter has too many
     /// conditions or too long lists.
     pub fn decode_within_limits(filter: &Document) -> Result<Object> {
-        FilterCounts::default().add_conditions(&mut CborReader(filter.as_bytes()))?;
+        check_filter(&mut CborReader(filter.as_bytes()))?;
         filter.try_to_object()
     }
 
@@ -44,12 +44,19 @@ fn count_arguments(reader: &mut CborReader<'_>) -> Result<u64> {
     let mut value_count = 0;
     for _ in 0..reader.take_head()?.1 {
         match (reader.take_name()?, reader.peek_head()?.0) {
-            (b"filter", MAJOR_MAP) => FilterCounts::default().add_conditions(reader)?,
+            (b"filter", MAJOR_MAP) => check_filter(reader)?,
             (b"query", MAJOR_MAP) => value_count += count_arguments(reader)?,
             _ => value_count += reader.skip_value()?,
         }
     }
     Ok(value_count)
+}
+
+/// Takes a filter. It has at most as many values as a document, with which they are compared.
+fn check_filter(reader: &mut CborReader<'_>) -> Result<()> {
+    let value_count = reader.clone().skip_value()?;
+    FilterCounts::default().add_conditions(reader)?;
+    check_limit("the number of values in a filter", value_count, DOCUMENT_VALUES_MAX as u64)
 }
 
 /// The parts of a filter that have a limit.
@@ -214,7 +221,9 @@ mod tests {
     }
 
     #[test]
-    fn a_value_to_compare_with_has_no_limit() {
+    fn a_value_to_compare_with_has_only_the_limit_of_a_document() {
+        let too_long = with_list(r#"{"a":[…]}"#, "0", DOCUMENT_VALUES_MAX);
+        assert_eq!(Filter::decode_within_limits(&too_long).unwrap_err().code(), Code::TooLarge);
         for template in [
             r#"{"a":[…]}"#,
             r#"{"a":{"$eq":{"$in":[…]}}}"#,

@@ -286,6 +286,7 @@ impl Supervisor for CallSupervisor {
     fn keep_memory(&self, charges: Vec<MemoryCharge>) {
         if let Some(client) = &self.caller.client {
             drop(client.take_result_memory());
+            client.has_charged_result.fetch_or(!charges.is_empty(), Ordering::Relaxed);
         }
         self.is_kept_memory_recent.set(true);
         self.kept_memory.replace(charges);

@@ -41,6 +41,8 @@ pub struct RequestClient {
     pub(crate) memory_id: RequestId,
     /// The charges for the result of its last call, until the response is counted in their place.
     result_memory: Mutex<Vec<MemoryCharge>>,
+    /// Set when the engine has charged a result. Its response has been admitted then, and is not refused.
+    pub(crate) has_charged_result: AtomicBool,
 }
 
 fn client_gone_error() -> Error {

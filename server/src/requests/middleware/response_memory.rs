@@ -1,6 +1,8 @@
 //! Counts the large parts of a response in the memory budget, until the connection has sent them. If there is no room,
 //! the response to a read is refused before it begins.
 
+use std::sync::atomic::Ordering;
+
 use blockdb::Result;
 use bytes::Bytes;
 
@@ -58,8 +60,9 @@ impl ResponseMemory {
 
     fn reserve(&mut self, client: &RequestClient, bytes: u64) -> Result<Option<MemoryGrant>> {
         // The response takes the place of the charges for its result. These end after it is counted.
-        let result_memory = client.take_result_memory();
-        let may_refuse = std::mem::take(&mut self.may_refuse) && result_memory.is_empty();
+        let _result_memory = client.take_result_memory();
+        let may_refuse = std::mem::take(&mut self.may_refuse)
+            && !client.has_charged_result.load(Ordering::Relaxed);
         if bytes < COUNTED_BYTES_MIN {
             return Ok(None);
         }

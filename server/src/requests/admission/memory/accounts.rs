@@ -41,13 +41,13 @@ pub(super) struct Account {
 impl Account {
     /// The account with its finisher for `demand`, or `None` if it has no room.
     fn admit(self, room: Room, demand: &Demand, held_bytes: u64) -> Option<Account> {
-        let admits = |claim| room.admits(self.usage, claim, demand.bytes, held_bytes);
-        if admits(demand.claim) {
+        let admits = |room: Room, claim| room.admits(self.usage, claim, demand.bytes, held_bytes);
+        if admits(room, demand.claim) {
             return Some(self);
         }
         let may_finish = room.admits_finisher(self.usage, demand.claim, held_bytes)
             && (self.finisher.is_none() || self.finisher == demand.request);
-        (may_finish && admits(Claim::UnderLock))
+        (may_finish && admits(room.of_finisher(), Claim::UnderLock))
             .then_some(Account { finisher: demand.request, ..self })
     }
 }
@@ -158,7 +158,7 @@ impl Accounts {
             let usage = Usage { bytes: holders.values().sum(), ..Usage::default() };
             // No other request waits for one that holds nothing.
             let fits = held_bytes <= MEMORY_STEP_BYTES
-                || room.admits(usage, Claim::UnderLock, demand.bytes, held_bytes);
+                || room.of_finisher().admits(usage, Claim::UnderLock, demand.bytes, held_bytes);
             fits && (others.len() as f64) < WAITERS_MAX * share.min(1.0)
         };
         let of_tenant = || self.waiters.iter().filter(|it| it.demand.tenant == demand.tenant);

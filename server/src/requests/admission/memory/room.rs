@@ -64,6 +64,8 @@ impl Usage {
 pub(super) struct Room {
     bytes: u64,
     small_body_bytes: u64,
+    /// The size of the whole budget. The finisher of a tenant can exceed the share, so that its largest calls run.
+    budget_bytes: u64,
 }
 
 impl Room {
@@ -72,7 +74,16 @@ impl Room {
         let share_of = |bytes: u64| (bytes as f64 * share.min(1.0)) as u64;
         let setting = u64::from(limits.bodies_bytes_max);
         let budget = setting.saturating_sub(replication_bytes).max(BUDGET_BYTES_MIN);
-        Room { bytes: share_of(budget), small_body_bytes: share_of(setting.min(budget / 8)) }
+        Room {
+            bytes: share_of(budget),
+            small_body_bytes: share_of(setting.min(budget / 8)),
+            budget_bytes: budget,
+        }
+    }
+
+    /// The room of the finisher of this account, whose claim is `UnderLock`.
+    pub fn of_finisher(self) -> Room {
+        Room { bytes: self.budget_bytes, ..self }
     }
 
     /// A number of eighths of the account, in bytes.
@@ -80,7 +91,7 @@ impl Room {
         self.bytes / 8 * count
     }
 
-    /// Whether a request that holds `held_bytes` can get `bytes` more. A finisher has the claim `UnderLock`.
+    /// Whether a request that holds `held_bytes` can get `bytes` more.
     pub fn admits(&self, usage: Usage, claim: Claim, bytes: u64, held_bytes: u64) -> bool {
         let others_bytes = (usage.bytes - usage.transaction_bytes).saturating_sub(held_bytes);
         let is_below = |eighths: u64, bytes: u64| {
@@ -107,7 +118,7 @@ impl Room {
     pub fn admits_finisher(&self, usage: Usage, claim: Claim, held_bytes: u64) -> bool {
         let has_begun = held_bytes > MEMORY_STEP_BYTES;
         match claim {
-            Claim::Work => has_begun || usage.bytes < self.eighths(6),
+            Claim::Work | Claim::UnderLock => has_begun || usage.bytes < self.eighths(6),
             // The threads of all streams take less.
             Claim::StreamedWork => has_begun || usage.bytes < self.eighths(7) / 2,
             _ => false,

@@ -180,3 +180,15 @@ async fn no_order_of_charges_exceeds_the_budget_loses_bytes_or_waits_for_ever() 
         assert!(is_empty(&accounts.all) && accounts.tenants.values().all(is_empty), "seed {seed}");
     }
 }
+
+#[test]
+fn a_tenant_can_store_the_largest_document_while_its_scan_waits() {
+    let budget = default_budget();
+    let _scan =
+        new_request(&budget, Some("acme")).try_charge(Claim::StreamedWork, 48 * MIB).unwrap();
+    let _unread = budget.account(Some("acme".into())).count(16 * MIB);
+    let insert = new_request(&budget, Some("acme"));
+    let body = insert.begin_body();
+    body.grow_to(16 * MIB).unwrap();
+    assert!(insert.try_charge(Claim::Work, 48 * MIB).is_some());
+}
