@@ -275,7 +275,8 @@ fn a_volume_that_is_smaller_than_the_reserve_and_hides_its_size_stays_writable()
     let events = db.create_collection("events", CollectionOptions::new()).unwrap();
     let mut rng = SeededRng::new(1);
     (0..100).for_each(|_| drop(events.insert(doc! { "text": random_text(&mut rng) }).unwrap()));
-    assert!(reserve_sizes(&machine).iter().sum::<u64>() <= VOLUME_BYTES / 4);
+    // A quarter of the volume, rounded up to whole files of 1 MiB.
+    assert!(reserve_sizes(&machine).iter().sum::<u64>() <= 2 << 20);
 }
 
 #[test]
