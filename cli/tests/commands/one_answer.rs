@@ -15,8 +15,8 @@ use blockdb_test_support::server::ServerProcess;
 use crate::shell::{Shell, parse_json_lines};
 use model::{DEFAULT_FEE, Payment, Payments, Question, ZONES, amount_text};
 
-/// With a small memory budget, these records fill several stripes of columns.
-const KEY_COUNT: u64 = 400;
+/// Two thirds of these keys are written, twice. So each seed gives the 512 records from which a query reads columns.
+const KEY_COUNT: u64 = 450;
 const QUESTIONS_OF_CALLS: usize = 40;
 const QUESTIONS_OF_FILES: usize = 4;
 

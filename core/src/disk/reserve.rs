@@ -251,9 +251,13 @@ impl DiskReserve {
         let old_bytes = total_bytes(&pieces);
         self.held_bytes.store(old_bytes, Ordering::Relaxed);
         let mut number = pieces.last().map_or(0, |piece| piece.number + 1);
+        // Zeros would take no space on a file system that compresses.
+        let mut content =
+            vec![0; self.piece_bytes().min(size_bytes.saturating_sub(old_bytes)) as usize];
+        self.random.fill(&mut content);
         while self.held_bytes() < size_bytes {
             let bytes = self.piece_bytes().min(size_bytes - self.held_bytes());
-            match self.pieces.create(Piece { number, bytes }, &*self.random) {
+            match self.pieces.create(Piece { number, bytes }, &content) {
                 Err(error) if self.note_shortage(&error) => break,
                 result => result.during("write", &folder)?,
             }

@@ -9,7 +9,7 @@ use crate::host::supervision;
 use crate::limits::DOCUMENT_VALUES_MAX;
 
 const VALUE_BYTES: u64 = size_of::<Value>() as u64;
-/// The values of a smaller document are not counted, because this would slow a filter down. Each byte stands for one.
+/// The values of a smaller document are not counted, because this would slow a filter down. Each byte counts as one.
 const UNCOUNTED_BYTES_MAX: usize = 128 << 10;
 
 /// Fails with `too_large` if a new document has too many values.

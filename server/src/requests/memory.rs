@@ -18,7 +18,7 @@ use crate::requests::middleware::RequestClient;
 
 /// How long a new stream waits for room. Most streams are queries that end within milliseconds.
 const STREAM_WAIT_MAX: Duration = Duration::from_secs(3);
-/// The limits of a request bound its parsed form to about this size, whatever its estimate is.
+/// The limits of a request bound its parsed form to about this size, also if its estimate is higher.
 const PARSED_BYTES_MAX: u64 = 256 << 20;
 
 impl App {

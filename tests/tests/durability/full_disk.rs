@@ -301,7 +301,7 @@ fn only_a_server_creates_a_reserve_and_a_command_purges_with_it() {
 }
 
 #[test]
-fn the_reserve_grows_with_the_segments_so_that_an_erasure_fits_whatever_the_size() {
+fn the_reserve_grows_with_the_segments_so_that_each_erasure_fits() {
     // The segments after the 112th have 1 MiB, which is more than the whole reserve of a new database.
     let tuning = blockdb::Tuning { ledger_segment_bytes: 32 << 10, ..small_volume_tuning() };
     for is_restarted in [false, true] {

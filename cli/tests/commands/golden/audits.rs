@@ -43,8 +43,7 @@ fn each_kind_of_proof_file_is_proven_and_agrees_with_the_database() {
 fn an_auditors_folder_keeps_its_open_and_accepted_findings_and_its_monitor_continues() {
     for shell in golden::unpack("features", "audited/") {
         let server = ServerProcess::start(&shell.path(""), ports::ANY_PORT_ADDRESS);
-        let reserve_bytes = || shell.path("data/reserve").metadata().map_or(0, |it| it.len());
-        wait::until("the server has filled its reserve", || reserve_bytes() > 4096);
+        wait::until("the server has a reserve", || shell.path("data/reserved/000000").exists());
         let settings = String::from_utf8(shell.read("blockdb-auditor/auditor.json")).unwrap();
         let settings = settings.replace("http://127.0.0.1:20710", &server.url);
         shell.write("blockdb-auditor/auditor.json", settings);

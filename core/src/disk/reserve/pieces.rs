@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use crate::disk::if_exists::if_exists;
 use crate::disk::{FileAccess, Vfs, is_disk_full};
-use crate::host::Random;
 
 /// The folder of the pieces, in the database's folder.
 pub const RESERVE_DIR: &str = "reserved";
@@ -53,18 +52,16 @@ impl Pieces {
         Ok(pieces)
     }
 
-    /// Creates a piece. After an error, nothing of it is left.
-    pub fn create(&self, piece: Piece, random: &dyn Random) -> io::Result<()> {
+    /// Creates a piece from the beginning of `content`. After an error, nothing of it is left.
+    pub fn create(&self, piece: Piece, content: &[u8]) -> io::Result<()> {
         if piece.number == 0 {
             self.vfs.create_dir(&self.folder())?;
             self.sync(&self.dir)?;
         }
         let file = self.vfs.create(&self.path(piece.number), false)?;
-        // Zeros would take no space on a file system that compresses.
-        let mut content = vec![0; piece.bytes as usize];
-        random.fill(&mut content);
         // Some file systems report a full disk only at the sync.
-        let result = file.write_all_at(&content, 0).and_then(|()| file.sync_data());
+        let result =
+            file.write_all_at(&content[..piece.bytes as usize], 0).and_then(|()| file.sync_data());
         drop(file);
         result.or_else(|error| self.delete(piece).and(Err(error)))
     }
