@@ -8,6 +8,7 @@ mod declaration_rule;
 mod declarations;
 mod engine;
 mod feeds;
+mod followed;
 mod insert_paths;
 mod memory;
 mod subjects;

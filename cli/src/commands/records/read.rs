@@ -125,10 +125,11 @@ impl HistoryCommand {
             }
             (Some(name), None) => {
                 let collection = db.collection(name);
-                let resolve_bound = |bound| {
-                    if is_followed { collection.resolve_source_time(bound) } else { Ok(bound) }
+                let [after, until] = match is_followed {
+                    true => collection.resolve_source_times(after, until)?,
+                    false => [after, until],
                 };
-                let records = collection.revisions(resolve_bound(after)?, resolve_bound(until)?)?;
+                let records = collection.revisions(after, until)?;
                 let rows = records
                     .filter(|it| !it.as_ref().is_ok_and(|it| is_followed && it.key == GAPS_KEY));
                 output.write_records_with(
@@ -159,10 +160,8 @@ impl HistoryCommand {
             let collection = db.collection(&info.name);
             print_warnings(output.format(), &collection.warnings_between(after, until)?);
             let mut seqs: Option<RangeInclusive<u64>> = None;
-            for record in collection.revisions(
-                collection.resolve_source_time(after)?,
-                collection.resolve_source_time(until)?,
-            )? {
+            let [after, until] = collection.resolve_source_times(after, until)?;
+            for record in collection.revisions(after, until)? {
                 let record = record?;
                 seqs = Some(seqs.map_or(record.seq, |it| *it.start())..=record.seq);
                 first_stored_time = first_stored_time.map(|time| time.min(record.timestamp));

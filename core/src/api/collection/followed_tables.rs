@@ -65,13 +65,23 @@ impl Collection {
         })
     }
 
-    /// Replaces a time by the position of the last revision that a read of this time sees. It can have been stored much later.
+    /// Replaces the times of a period by the positions of the last revisions that reads of these times see. These can
+    /// have been stored much later.
     #[doc(hidden)]
-    pub fn resolve_source_time(&self, bound: LogBound) -> Result<LogBound> {
-        if time_us(bound).is_none() {
-            return Ok(bound);
-        }
-        let earlier_revisions = self.find(Object::new())?.all_revisions(true).as_of(bound);
-        Ok(earlier_revisions.sort("-$seq")?.first()?.map_or(0, |last| last.seq).into())
+    pub fn resolve_source_times(&self, after: LogBound, until: LogBound) -> Result<[LogBound; 2]> {
+        let last_seq_at = |bound| -> Result<u64> {
+            let revisions = self.find(Object::new())?.all_revisions(true).as_of(bound);
+            Ok(revisions.sort("-$seq")?.first()?.map_or(0, |last| last.seq))
+        };
+        let resolve = |bound| match time_us(bound) {
+            Some(_) => last_seq_at(bound).map(LogBound::from),
+            None => Ok(bound),
+        };
+        // The end is fixed first, because a follower that is behind can still store revisions from before the period.
+        let until = match until {
+            LogBound::Open if time_us(after).is_some() => last_seq_at(until)?.into(),
+            _ => resolve(until)?,
+        };
+        Ok([resolve(after)?, until])
     }
 }

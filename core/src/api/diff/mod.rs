@@ -202,13 +202,16 @@ impl Collection {
         let first_erasure = erasures.next().transpose()?;
         let erasures = first_erasure.map(Ok).into_iter().chain(erasures);
 
-        let mut filter = key_filter(key);
         // The times of a followed collection are those of its source.
-        filter.extend(condition_after(if is_followed {
-            self.resolve_source_time(after)?
-        } else {
-            after
-        }));
+        let [first, last] = match is_followed {
+            true => self.resolve_source_times(after, until)?,
+            false => [after, until],
+        };
+        // As the moment of a query, a position includes the rest of its commit.
+        let last = if last == until { LogBound::Open } else { last };
+        let conditions =
+            [key_filter(key), position_filter("$gt", first), position_filter("$lte", last)];
+        let filter = Object::from_iter([("$and", Vec::from(conditions))]);
         // A follower lists the periods whose changes can be missing in the record with the key `GAPS_KEY`.
         let is_gaps_record = move |it: &Record| is_followed && it.key == followed::GAPS_KEY;
         let revisions = SortedRevisions::new(self, filter, until)
@@ -300,18 +303,18 @@ fn key_filter(key: Option<&str>) -> Object {
     key.map(|key| ("$key", key)).into_iter().collect()
 }
 
-/// The condition for records after a position.
-fn condition_after(after: LogBound) -> Option<(&'static str, Object)> {
+/// The filter that compares the positions of records with `bound`.
+fn position_filter(operator: &str, bound: LogBound) -> Object {
     let seq_operand = |seq: u64| ("$seq", Value::Int(i64::try_from(seq).unwrap_or(i64::MAX)));
-    let (name, value) = match after {
-        LogBound::Open => return None,
+    let (name, value) = match bound {
+        LogBound::Open => return Object::new(),
         LogBound::Place(LogPosition::Time(time)) => ("$time", Value::Timestamp(time)),
         LogBound::Place(LogPosition::Seq(bound_seq)) | LogBound::Record { seq: bound_seq, .. } => {
             seq_operand(bound_seq)
         }
         LogBound::Event(position) => seq_operand(position.seq),
     };
-    Some((name, Object::from_iter([("$gt", value)])))
+    Object::from_iter([(name, Object::from_iter([(operator, value)]))])
 }
 
 impl Change {
