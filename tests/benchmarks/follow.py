@@ -29,6 +29,7 @@ import re
 import shutil
 import signal
 import socket
+import statistics
 import subprocess
 import tempfile
 import time
@@ -261,6 +262,11 @@ def race(source: Source, subscriber: str, changes: int) -> list[str]:
         f"{changes / theirs:,.0f}",
         memory,
     ]
+
+
+def spread(values: list[float], form: str) -> str:
+    """Shows the median and the range of some rounds."""
+    return f"{statistics.median(values):{form}} ({min(values):{form}} to {max(values):{form}})"
 
 
 def table(head: list[str], rows: list[list[str]]) -> None:

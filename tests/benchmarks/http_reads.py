@@ -24,8 +24,7 @@ from pathlib import Path
 from subprocess import PIPE, Popen
 
 from builds import Server, serve
-from clients import spread
-from follow import COMMAND, ROOT, run, table
+from follow import COMMAND, ROOT, run, spread, table
 
 DOCUMENTS = ROOT / "cli/data/packages-sample.jsonl.gz"
 BARE = ROOT / "tests/benchmarks/target/release/bare_http"

@@ -6,7 +6,7 @@
 
     python tests/benchmarks/transfers.py [--blockdb PROGRAM]
 
-It needs the Python package and `psycopg`, as `clients.py` does, and PostgreSQL, as `follow.py` does.
+It needs the Python package and `psycopg`, as `everyday` does, and PostgreSQL, as `follow.py` does.
 
 - Each process moves one cent at a time from the same account to an account of its own. A transfer
   has a unique name, changes both balances, keeps both new revisions, and adds a journal entry.
@@ -35,8 +35,7 @@ from uuid import uuid4
 import blockdb
 import psycopg
 from builds import serve
-from clients import spread
-from follow import COMMAND, empty_postgres, sql, table
+from follow import COMMAND, empty_postgres, spread, sql, table
 
 BLOCKDB = "BlockDB, one list"
 ONE_STATEMENT = "PostgreSQL, one statement"
