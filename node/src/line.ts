@@ -94,6 +94,8 @@ export interface Request {
   limit?: Limit | undefined
   /** How long to wait for a server that does not end the operation at the timeout of its transaction. */
   patienceMs?: number | undefined
+  /** Whether `handle` is a transaction. */
+  isInTransaction?: boolean
   /** Is called after each page of a result that is read on demand. */
   afterPage?: (() => void) | undefined
 }

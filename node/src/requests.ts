@@ -24,6 +24,9 @@ let lastId = 0
 export const pending = new WeakMap<Handle, number>()
 /** An aborted call of these ends only when the engine has ended it, so that it cannot follow or lock out the caller's next call. */
 const WRITES = ['insert', 'put', 'put_change', 'run', 'restore', 'repair']
+/** The calls on a database that are first tried on this thread, and those in a transaction. */
+const SHORT_CALLS = new Set(['get', 'get_many', 'history', 'find', 'count', 'aggregate'])
+const SHORT_STEPS = new Set(['get', 'insert', 'put'])
 /** How long `close` waits for started writes if none of them ends, for example because of a lock. */
 const CLOSE_PATIENCE_MS = 1000
 
@@ -166,8 +169,11 @@ export function carryOut(asked: Request): Reader | Handle | Promise<Buffer | Han
     return finishStarted(handle).then(() => send(handle, written(operation), {}))
   }
   const request = written(operation, collection, args?.())
-  const isShort = (operation === 'get' || operation === 'find') && !options?.signal
-  const answer = isShort ? attempt(handle, request) : null
+  // A step must not pass an earlier call of its transaction.
+  const isShort = asked.isInTransaction
+    ? SHORT_STEPS.has(operation) && !pending.get(handle) && !asked.limit?.interruption
+    : SHORT_CALLS.has(operation)
+  const answer = isShort && !options?.signal ? attempt(handle, request) : null
   return answer ?? send(handle, request, asked, WRITES.includes(operation))
 }
 

@@ -277,7 +277,17 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   #request(operation: string, args: () => Argument[], options?: Options): Request {
     const { limit, patienceMs } = this.#terms
     const [handle, collection] = [this.#handle, this.name]
-    return { handle, operation, collection, with: args, options, limit, patienceMs }
+    const isInTransaction = true
+    return {
+      handle,
+      operation,
+      collection,
+      with: args,
+      options,
+      limit,
+      patienceMs,
+      isInTransaction,
+    }
   }
 
   /** Writes one record, and returns its key. */

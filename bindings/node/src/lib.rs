@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use blockdb::api::calls::{CallExecutor, start_inline_within};
 use blockdb::api::transaction::EnclosingTransactions;
-use blockdb::unstable::supervision::{BlockingLimit, try_non_blocking};
+use blockdb::unstable::supervision::{BlockingLimit, NON_BLOCKING_BYTES_MAX, try_non_blocking};
 use napi::bindgen_prelude::{
     Buffer, BufferSlice, Either3, retain_current_module_for_unload_safety,
 };
@@ -77,10 +77,16 @@ impl Handle {
         to_sync_response(operations::execute(&self.0, request_bytes(&bytes, length)), bytes)
     }
 
-    /// Like `call`, for a read. Returns `null` unless it is short and its data is in memory, which only Linux reports.
+    /// Like `call`, for a read or one step of a transaction. Returns `null` unless it is short and its data is in memory, which only Linux reports.
     #[napi]
     pub fn attempt(&self, bytes: BufferSlice<'_>, length: u32) -> Option<SyncResponse> {
-        if !self.is_embedded() || !cfg!(target_os = "linux") {
+        let is_short = match &*self.0 {
+            NativeObject::Transaction(open) => {
+                open.is_embedded && length as usize <= NON_BLOCKING_BYTES_MAX
+            }
+            _ => self.is_embedded(),
+        };
+        if !is_short || !cfg!(target_os = "linux") {
             return None;
         }
         let response =

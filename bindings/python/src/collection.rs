@@ -22,7 +22,7 @@ use crate::feed::item::{changes_query, watch_query};
 use crate::fork::ProcessLocal;
 use crate::period_files::{self, OptionalText};
 use crate::record::DocumentModel;
-use crate::scan::{ResultSet, min_limit};
+use crate::scan::{Origin, ResultSet, min_limit};
 use crate::timeout::{CallTimeout, Effect};
 use crate::value;
 use crate::wait::{CallOutput, CallResult};
@@ -65,6 +65,18 @@ impl Collection {
     ) -> CallResult {
         let handle = self.0.get().or_raise(py)?.clone();
         handle.database.call_mode.call(py, timeout_ms, move || operation(&handle))
+    }
+
+    /// Makes a read that is often short.
+    pub fn query<T: CallOutput>(
+        &self,
+        py: Python<'_>,
+        timeout_ms: Option<u64>,
+        mut read: impl FnMut(&CollectionHandle) -> blockdb::Result<T> + Send + 'static,
+    ) -> CallResult {
+        let handle = self.0.get().or_raise(py)?;
+        let shared_handle = handle.clone();
+        handle.database.query(py, timeout_ms, move || read(&shared_handle))
     }
 }
 
@@ -221,7 +233,7 @@ impl Collection {
     }
 
     fn get_many(&self, py: Python<'_>, keys: Arg<Vec<String>>) -> CallResult {
-        self.call(py, None, move |collection| {
+        self.query(py, None, move |collection| {
             let keys: Vec<&str> = keys.0.iter().map(String::as_str).collect();
             let found = collection.get_many(&keys)?.into_iter();
             let found =
@@ -231,7 +243,7 @@ impl Collection {
     }
 
     fn history(&self, py: Python<'_>, key: KeyArg<String>) -> CallResult {
-        self.call(py, None, move |collection| {
+        self.query(py, None, move |collection| {
             let found = collection.history(&key.0)?.into_iter();
             Ok(found.map(|record| collection.model.wrap_record(record)).collect::<Vec<_>>())
         })
@@ -271,7 +283,7 @@ impl Collection {
             }
         });
         Ok(result
-            .with_warnings(warning_sink)
+            .with_origin(Origin::Scan, &handle.database, warning_sink)
             .with_limit(limit.0)
             .with_collection(&handle.collection, Vec::new()))
     }
@@ -306,7 +318,7 @@ impl Collection {
                 None => find.iter(),
             }
         });
-        let result = result.for_query(handle.database.reads_on_calling_thread(), warning_sink);
+        let result = result.with_origin(Origin::Query, &handle.database, warning_sink);
         Ok(result.with_limit(limit.0).with_collection(&handle.collection, fields.0))
     }
 
@@ -326,7 +338,7 @@ impl Collection {
     ) -> CallResult {
         let query = build_query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
         let query = query.as_of(parse_log_bound("as_of", as_of)?).all_revisions(all_revisions.0);
-        self.call(py, None, move |collection| {
+        self.query(py, None, move |collection| {
             let warning_sink = QueryWarnings::default();
             let page = collection
                 .find_by_query(query.clone())
@@ -371,7 +383,7 @@ impl Collection {
             .or_raise(py)?
             .as_of(parse_log_bound("as_of", as_of)?)
             .all_revisions(all_revisions.0);
-        self.call(py, timeout_ms.0, move |collection| {
+        self.query(py, timeout_ms.0, move |collection| {
             let warning_sink = QueryWarnings::default();
             Ok(WithWarnings(
                 collection.find_by_query(query.clone()).with_warnings(&warning_sink).count()?,
@@ -382,7 +394,7 @@ impl Collection {
 
     fn aggregate(&self, py: Python<'_>, query: &Bound<'_, PyAny>) -> CallResult {
         let query = parse_aggregate(query).or_raise(py)?;
-        self.call(py, None, move |collection| {
+        self.query(py, None, move |collection| {
             let warning_sink = QueryWarnings::default();
             let groups = collection.aggregate_with_warnings(&query, &warning_sink)?.into_iter();
             Ok(WithWarnings(groups.map(value::DocumentDict).collect::<Vec<_>>(), warning_sink))

@@ -79,12 +79,31 @@ impl DatabaseHandle {
         &self,
         py: Python<'_>,
         timeout: Option<CallTimeout>,
-        operation: impl FnMut() -> blockdb::Result<T> + Send + 'static,
+        mut operation: impl FnMut() -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         if self.is_remote {
-            self.call_mode.call_lightweight(py, timeout, operation)
-        } else {
-            self.call_mode.call_non_blocking(py, operation)
+            return self.call_mode.call_lightweight(py, timeout, operation);
+        }
+        let attempt = || self.call_mode.attempt(py, &mut operation);
+        match (self.call_mode == CallMode::Async).then(attempt).flatten() {
+            Some(result) => result,
+            None => self.call_mode.call_non_blocking(py, operation),
+        }
+    }
+
+    /// Makes a read that can be long, outside of transactions. A server answers it with one response.
+    pub fn query<T: CallOutput>(
+        &self,
+        py: Python<'_>,
+        timeout_ms: Option<u64>,
+        read: impl FnMut() -> blockdb::Result<T> + Send + 'static,
+    ) -> CallResult {
+        match self.call_mode {
+            _ if !self.is_remote => self.call_mode.call_embedded_read(py, timeout_ms, read),
+            CallMode::Blocking if timeout_ms.is_none() => {
+                self.call_mode.call_lightweight(py, None, read)
+            }
+            _ => self.call_mode.call(py, timeout_ms, read),
         }
     }
 

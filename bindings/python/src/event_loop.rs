@@ -44,7 +44,7 @@ struct FinishedCall {
     convert: Box<dyn FnOnce(Python<'_>) -> CallResult + Send>,
 }
 
-/// Starts a call. Returns its future, an instance of `blockdb._calls.CallFuture`. `is_brief` means that it ends soon after
+/// Starts a call. Returns its future, an instance of `blockdb._futures.CallFuture`. `is_brief` means that it ends soon after
 /// it is cancelled.
 pub fn start<T: CallOutput>(
     py: Python<'_>,
@@ -58,7 +58,7 @@ pub fn start<T: CallOutput>(
         shutdown::cancel_shutdown();
     }
     let inbox = LoopInbox::current(py)?;
-    let future = FUTURE_CLASS.import(py, "blockdb._calls", "CallFuture")?;
+    let future = FUTURE_CLASS.import(py, "blockdb._futures", "CallFuture")?;
     let future = future.call1((&inbox.event_loop, is_brief))?.unbind();
     if let Some(timeout) = timeout {
         let error = timeout.error().map(|error| to_py_err(py, &error).into_value(py));

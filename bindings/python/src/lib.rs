@@ -35,6 +35,7 @@ mod proof;
 mod record;
 mod scan;
 mod shutdown;
+mod signals;
 mod timeout;
 mod transaction;
 mod transfer;

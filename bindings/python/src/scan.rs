@@ -2,13 +2,13 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::unstable::supervision::{NON_BLOCKING_RECORDS_MAX, try_non_blocking};
+use blockdb::unstable::supervision::NON_BLOCKING_RECORDS_MAX;
 use blockdb::{Collection, Db, Error, FeedQuery, QueryWarnings, Records, Result};
-use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
 use crate::argument::Arg;
 use crate::arrow::{ArrowStream, ColumnTypes, parse_column_types};
+use crate::database::DatabaseHandle;
 use crate::error::OrRaise;
 use crate::feed::item::Item;
 use crate::fork::ProcessLocal;
@@ -26,6 +26,14 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 type RecordIter = Box<dyn Iterator<Item = Result<Item>> + Send>;
 type StartScanFn = Box<dyn Fn(Option<u64>) -> Result<RecordIter> + Send + Sync>;
 
+/// A read outside of transactions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    Scan,
+    /// An attempt to read its first page reads all records, or has no effect.
+    Query,
+}
+
 /// The result of a scan, a query or a log. It can be read repeatedly; each time it starts from the beginning.
 #[pyclass(frozen, module = "blockdb._native")]
 pub struct ResultSet {
@@ -36,22 +44,23 @@ pub struct ResultSet {
     fields: Vec<String>,
     /// The limit of the query.
     limit: Option<u64>,
-    /// For a query outside of transactions: whether its database is embedded.
-    is_embedded: Option<bool>,
+    /// `None` for a log, a verified read, and a read in a transaction.
+    origin: Option<Origin>,
+    is_remote: bool,
     style: CallMode,
     /// Collects warnings about the values that a query skips.
     tally: QueryWarnings,
 }
 
 impl ResultSet {
-    /// Marks a query outside of transactions. The entries of `warnings` are emitted as warnings.
-    pub fn for_query(self, is_embedded: bool, warnings: QueryWarnings) -> Self {
-        ResultSet { is_embedded: Some(is_embedded), tally: warnings, ..self }
-    }
-
-    /// Emits the entries of `warnings` as warnings.
-    pub fn with_warnings(self, warnings: QueryWarnings) -> Self {
-        ResultSet { tally: warnings, ..self }
+    /// Marks a read of `database` outside of transactions. The entries of `warnings` are emitted as warnings.
+    pub fn with_origin(
+        self,
+        origin: Origin,
+        database: &DatabaseHandle,
+        warnings: QueryWarnings,
+    ) -> Self {
+        ResultSet { origin: Some(origin), is_remote: database.is_remote, tally: warnings, ..self }
     }
 
     /// Sets the limit of the query. If it is small, the first page tries to read one more record, and so finds the
@@ -66,7 +75,8 @@ impl ResultSet {
             collection: None,
             fields: Vec::new(),
             limit: None,
-            is_embedded: None,
+            origin: None,
+            is_remote: false,
             style: mode,
             tally: QueryWarnings::default(),
         }
@@ -134,9 +144,9 @@ impl ResultSet {
         };
         Ok(Pages {
             source: ProcessLocal::new(Mutex::new(pager)),
-            is_embedded: small_limit
-                .and(self.is_embedded)
-                .filter(|_| self.style == CallMode::Blocking),
+            origin: self.origin,
+            is_remote: self.is_remote,
+            has_small_limit: small_limit.is_some(),
             style: self.style,
             tally: self.tally.clone(),
         })
@@ -180,8 +190,9 @@ impl ResultSet {
 #[pyclass(frozen, module = "blockdb._native")]
 pub struct Pages {
     source: ProcessLocal<Mutex<Pager>>,
-    /// [`ResultSet::is_embedded`] if the caller's thread reads the first page, because the query has a small limit.
-    is_embedded: Option<bool>,
+    origin: Option<Origin>,
+    is_remote: bool,
+    has_small_limit: bool,
     tally: QueryWarnings,
     style: CallMode,
 }
@@ -211,9 +222,11 @@ impl Pager {
                 self.records.insert(Box::new((self.start_scan)(self.limit)?.take(limit)))
             }
         };
-        let mut page = Vec::with_capacity(if self.is_exhausted { 0 } else { self.next_page_len });
+        // An attempt has read all records of its query.
+        let page_len = self.next_page_len.max(records.size_hint().0.min(PAGE_RECORDS_MAX) + 1);
+        let mut page = Vec::with_capacity(page_len);
         let mut page_bytes = 0;
-        while page.len() < self.next_page_len && page_bytes < PAGE_BYTES_MAX {
+        while page.len() < page_len && page_bytes < PAGE_BYTES_MAX {
             match records.next() {
                 Some(Ok(record)) => {
                     page_bytes += record.size_bytes();
@@ -243,23 +256,26 @@ impl Pages {
         let warnings = self.tally.clone();
         let progress = pager.try_lock().map(|it| (it.records.is_some(), it.is_exhausted)).ok();
         let (has_begun, is_exhausted) = progress.unwrap_or((true, false));
+        if is_exhausted {
+            return self.style.ready(py, Vec::<Item>::new());
+        }
         let read_page = move || -> Result<WithWarnings<Vec<Item>>> {
             Ok(WithWarnings(
                 pager.lock().unwrap_or_else(PoisonError::into_inner).next_page()?,
                 warnings.clone(),
             ))
         };
-        let is_embedded = self.is_embedded.filter(|_| !has_begun);
-        if is_embedded == Some(true)
-            && let Some(page) = py.detach(|| try_non_blocking(&read_page))
-        {
-            return page.or_raise(py)?.into_py_any(py);
-        }
-        // The empty page after the end takes no work, and a server does the work for a first one.
-        if is_exhausted || is_embedded == Some(false) {
-            self.style.call_lightweight(py, None, read_page)
-        } else {
-            self.style.call(py, None, read_page)
+        let is_query_start = self.origin == Some(Origin::Query) && !has_begun;
+        match self.style {
+            // A server does the work, and sends all records at once.
+            CallMode::Blocking if self.is_remote && is_query_start && self.has_small_limit => {
+                self.style.call_lightweight(py, None, read_page)
+            }
+            _ if self.is_remote || self.origin.is_none() => self.style.call(py, None, read_page),
+            _ if is_query_start || self.style.reads_without_attempt(py)? => {
+                self.style.call_embedded_read(py, None, read_page)
+            }
+            _ => self.style.call(py, None, read_page),
         }
     }
 }

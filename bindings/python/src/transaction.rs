@@ -19,7 +19,7 @@ use crate::record::DocumentModel;
 use crate::scan::{ResultSet, min_limit};
 use crate::timeout::{Effect, TransactionTimeout};
 use crate::value;
-use crate::wait::{CallOutput, CallResult, NoneResult};
+use crate::wait::{CallMode, CallOutput, CallResult, NoneResult};
 
 #[pyclass(frozen, module = "blockdb._native")]
 pub struct Transaction(ProcessLocal<TransactionHandle>);
@@ -158,7 +158,14 @@ impl Transaction {
     ) -> CallResult {
         let txn = self.0.get().or_raise(py)?.clone();
         let timeout = txn.timeout.for_call(Effect::Nothing).or_raise(py)?;
-        txn.database.call_mode.call_lightweight(py, timeout, move || operation(&txn.transaction))
+        let mode = txn.database.call_mode;
+        if mode == CallMode::Async
+            && !txn.database.is_remote
+            && let Some(result) = mode.attempt(py, || operation(&txn.transaction))
+        {
+            return result;
+        }
+        mode.call_lightweight(py, timeout, move || operation(&txn.transaction))
     }
 
     /// Makes a call that commits the transaction.

@@ -21,7 +21,6 @@ use blockdb::unstable::limits::{DECIMAL_TEXT_BYTES_MAX, DOCUMENT_BYTES_MAX, DOCU
 use blockdb::{Code, Document, Error, Object, Timestamp, Value, Violation};
 use minicbor::Decoder;
 use minicbor::data::Type;
-use pyo3::PyTypeInfo;
 use pyo3::exceptions::PyOverflowError;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
@@ -29,6 +28,7 @@ use pyo3::types::{
     PyBool, PyByteArray, PyBytes, PyDateTime, PyDelta, PyDict, PyFloat, PyInt, PyList, PyMapping,
     PyMemoryView, PyString, PyTuple, PyTzInfo,
 };
+use pyo3::{PyTypeInfo, intern};
 
 use crate::error::to_py_err;
 use crate::record::fields_to_store;
@@ -351,19 +351,21 @@ fn unsupported_type_hint(value: &Bound<'_, PyAny>) -> String {
 pub fn timestamp(time: &Bound<'_, PyDateTime>) -> Result<Timestamp, String> {
     let py = time.py();
     let to_message = |error: PyErr| error.to_string();
-    if time.call_method0("utcoffset").map_err(to_message)?.is_none() {
+    if time.call_method0(intern!(py, "utcoffset")).map_err(to_message)?.is_none() {
         return Err("the datetime has no time zone; use value.astimezone() for local time, or \
                     value.replace(tzinfo=timezone.utc) for UTC"
             .to_owned());
     }
-    let nanos = time.getattr("nanosecond").and_then(|nanos| nanos.extract::<i64>());
-    if nanos.is_ok_and(|nanos| nanos != 0) {
+    // The times of pandas have nanoseconds.
+    let nanos = time.getattr_opt(intern!(py, "nanosecond")).map_err(to_message)?;
+    if nanos.is_some_and(|nanos| nanos.extract::<i64>().is_ok_and(|nanos| nanos != 0)) {
         return Err("a timestamp has only microseconds; use value.floor(\"us\")".to_owned());
     }
     let since_epoch = time.sub(unix_epoch(py).map_err(to_message)?).map_err(to_message)?;
-    let unit = PyDelta::new(py, 0, 0, 1, false).map_err(to_message)?;
-    let micros = since_epoch.floor_div(unit).and_then(|micros| micros.extract());
-    micros.map(Timestamp::from_micros).map_err(to_message)
+    let part =
+        |name| since_epoch.getattr(name).and_then(|it| it.extract::<i64>()).map_err(to_message);
+    let seconds = part(intern!(py, "days"))? * 86_400 + part(intern!(py, "seconds"))?;
+    Ok(Timestamp::from_micros(seconds * 1_000_000 + part(intern!(py, "microseconds"))?))
 }
 
 fn unix_epoch(py: Python<'_>) -> PyResult<&Bound<'_, PyDateTime>> {

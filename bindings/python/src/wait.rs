@@ -1,20 +1,20 @@
 //! Makes calls that may block, without holding the interpreter, so that other Python threads can run. A handle either
 //! returns results, or futures for `blockdb.aio` (`event_loop.rs`).
 //!
-//! A call on one record, or a short query, runs on the caller's thread. When it has to wait for a lock or a server, it
+//! A read, or a call on one record, runs on the caller's thread. When it has to wait for a lock or a server, it
 //! returns, and runs again after the wait (`core/src/host/suspension.rs`). Meanwhile the thread handles signals, or
-//! lets other greenlets of gevent run. Other calls can work for a long time. They run on another thread if they have a
-//! timeout, or if the caller's thread handles signals or greenlets.
+//! lets other greenlets of gevent run. A long read handles signals as it goes (`signals.rs`). Other calls can work for a
+//! long time. They run on another thread if they have a timeout, or if the caller's thread handles signals or greenlets.
 //!
-//! So Ctrl-C raises `KeyboardInterrupt` immediately. A call that waits for a lock then ends. Otherwise it continues to its
-//! end, so a write happens completely or not at all. Timeouts work in the same way.
+//! So Ctrl-C raises `KeyboardInterrupt` immediately. A read, or a call that waits for a lock, then ends. Any other
+//! continues to its end, so a write happens completely or not at all. Timeouts work in the same way.
 
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel, sync_channel};
 use std::time::{Duration, Instant};
 
-use blockdb::unstable::supervision::{BlockingLimit, ResumableCall};
+use blockdb::unstable::supervision::{BlockingLimit, ResumableCall, try_non_blocking};
 use blockdb::{Code, Error, Result};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
@@ -24,11 +24,10 @@ use pyo3::{IntoPyObjectExt, intern};
 use crate::error::{OrRaise, to_py_err};
 use crate::event_loop;
 use crate::fork::{call_pool, fork_generation};
+use crate::signals::{SIGNAL_POLL_INTERVAL, run_handling_signals};
 use crate::timeout::{CallTimeout, Effect, run_with_timeout};
 use crate::transaction::enclosing_transactions;
 
-/// Interval at which the main thread checks for signals.
-const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// How long a wait blocks the other greenlets of its thread. Most calls end within this time.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -103,6 +102,52 @@ impl CallMode {
             CallMode::Blocking if timeout.is_some() => run_interruptible(py, timeout, operation),
             CallMode::Blocking => run_inline(py, operation)?.into_py_any(py),
             CallMode::Async => event_loop::start(py, true, timeout, operation),
+        }
+    }
+
+    /// Whether this thread can run a long read, because it has neither an event loop nor greenlets.
+    pub fn reads_without_attempt(self, py: Python<'_>) -> PyResult<bool> {
+        Ok(self == CallMode::Blocking && blocking_limit(py)? == BlockingLimit::Long)
+    }
+
+    /// Reads an embedded database outside of transactions. The read can be short or long.
+    pub fn call_embedded_read<T: CallOutput>(
+        self,
+        py: Python<'_>,
+        timeout_ms: Option<u64>,
+        mut read: impl FnMut() -> Result<T> + Send + 'static,
+    ) -> CallResult {
+        if timeout_ms.is_none() && self.reads_without_attempt(py)? {
+            return match must_not_block_long(py)? {
+                true => run_handling_signals(py, read)?.into_py_any(py),
+                false => run_without_gil(py, read)?.into_py_any(py),
+            };
+        }
+        match self.attempt(py, &mut read) {
+            Some(result) => result,
+            None => self.call(py, timeout_ms, read),
+        }
+    }
+
+    /// Runs a call of an embedded database on this thread, if it is short and has its data in memory. Otherwise it
+    /// has no effect, and returns `None`.
+    pub fn attempt<T: CallOutput>(
+        self,
+        py: Python<'_>,
+        operation: impl FnOnce() -> Result<T> + Send,
+    ) -> Option<CallResult> {
+        let result = py.detach(|| try_non_blocking(operation))?;
+        Some(result.or_raise(py).and_then(|output| self.ready(py, output)))
+    }
+
+    /// Returns a result that is already there.
+    pub fn ready<T: CallOutput>(self, py: Python<'_>, output: T) -> CallResult {
+        static READY: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+        match self {
+            CallMode::Blocking => output.into_py_any(py),
+            CallMode::Async => {
+                Ok(READY.import(py, "blockdb._futures", "ready")?.call1((output,))?.unbind())
+            }
         }
     }
 

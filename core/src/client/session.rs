@@ -1,6 +1,6 @@
 //! A transaction that a server keeps open for this client.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -33,6 +33,8 @@ use crate::transaction::{TransactionOptions, TransactionState};
 
 /// How often the lease of a transaction is renewed. If the connection closes, the next renewal makes a new one in time.
 const LEASE_RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+/// The result of a commit with at most so many records fits into one message.
+const SHORT_COMMIT_RECORDS_MAX: u64 = 100;
 
 /// A transaction, identified by its id. Calls within it are never repeated, because the server may have
 /// executed them.
@@ -53,6 +55,8 @@ pub struct RemoteSession {
     /// The writes of this transaction that have no response yet. If one was cancelled, the
     /// transaction cannot commit.
     write_tracker: Arc<WriteTracker>,
+    /// The number of writes that were begun.
+    write_count: AtomicU64,
     /// Renews the lease while the transaction is open.
     renewal_task: JoinHandle<()>,
 }
@@ -137,10 +141,11 @@ async fn send_commit(
     transport: Arc<ClientTransport>,
     request: v1::CommitRequest,
     was_in_doubt: bool,
+    is_short: bool,
 ) -> Result<v1::CommitResponse> {
     let mut attempts = transport.begin_write(Verdicts::OF_COMMIT);
     attempts.note_doubt(was_in_doubt);
-    if !request.without_records {
+    if !request.without_records && !is_short {
         return multipart::commit(transport, request, attempts).await;
     }
     let deadline = Instant::now() + transport.timeout();
@@ -180,8 +185,14 @@ impl RemoteSession {
             state: Mutex::new(TransactionState::Active),
             abort_state: Arc::default(),
             write_tracker: Arc::default(),
+            write_count: AtomicU64::new(0),
             renewal_task,
         }))
+    }
+
+    /// Makes a call without this transaction in its headers. So the calls of all transactions can share a call stream.
+    fn own_call<T>(&self, call: impl FnOnce() -> T) -> T {
+        EnclosingTransactions::current().around_remote(&self.id).run_within(call)
     }
 
     /// Notes how the transaction has ended.
@@ -251,7 +262,8 @@ impl RemoteSession {
     {
         let deadline = self.transport.deadline();
         let destination = CallDestination::CURRENT_NODE;
-        let record = self.transport.run_operation(|transport| {
+        self.write_count.fetch_add(1, Ordering::Relaxed);
+        let write = |transport: Arc<ClientTransport>| {
             // In this order, a write that is cancelled meanwhile is either not sent, or noticed by the next call.
             let in_flight = self.write_tracker.begin(suspension::current_cancellation_flag());
             let usable_result = self.check_usable();
@@ -264,7 +276,8 @@ impl RemoteSession {
                 }
                 record
             }
-        });
+        };
+        let record = self.own_call(|| self.transport.run_operation(write));
         Ok(self.track_errors(record)?.key)
     }
 }
@@ -320,7 +333,8 @@ impl TransactionSession for RemoteSession {
             for_update,
             as_of: None,
         };
-        let response = call_rpc!(self.transport, RetryPolicy::Never, get, request);
+        let response =
+            self.own_call(|| call_rpc!(self.transport, RetryPolicy::Never, get, request));
         self.track_errors(response)?.record.map(wire::decode_record).transpose()
     }
 
@@ -368,13 +382,15 @@ impl TransactionSession for RemoteSession {
             name: request.map(wire::encode_request_id),
         };
         let abort_state = self.abort_state.clone();
-        let response = self.transport.run_write(|transport| async move {
+        let is_short = self.write_count.load(Ordering::Relaxed) <= SHORT_COMMIT_RECORDS_MAX;
+        let commit = |transport| async move {
             let was_in_doubt = abort_state.is_commit_in_doubt.swap(true, Ordering::AcqRel);
-            let response = send_commit(transport, request, was_in_doubt).await;
+            let response = send_commit(transport, request, was_in_doubt, is_short).await;
             let is_in_doubt = response.as_ref().is_err_and(Error::outcome_unknown);
             abort_state.is_commit_in_doubt.store(is_in_doubt, Ordering::Release);
             response
-        });
+        };
+        let response = self.own_call(|| self.transport.run_write(commit));
         let response = self.track_errors(response)?;
         self.finish(TransactionState::Committed);
         let records = response.records.into_iter().map(wire::decode_written_record).collect();

@@ -180,10 +180,14 @@ impl CollectionRef<'_> {
         let view = self.resolved_view(ReadScope::Keys(keys))?;
         let get_one = |key: &&str| match view.get_with_defaults(key.as_bytes())? {
             Some(leaf) if leaf.is_erased() => Ok(None),
-            Some(leaf) => Record::from_leaf(self.name, leaf),
+            Some(leaf) => {
+                non_blocking::charge_examined_bytes(leaf.body_len as usize)?;
+                Record::from_leaf(self.name, leaf)
+            }
             None => Ok(None),
         };
-        self.with_stats(&view, CountedOp::Get, || keys.iter().map(get_one).collect())
+        let get_next = |key| supervision::check_cancelled().and_then(|()| get_one(key));
+        self.with_stats(&view, CountedOp::Get, || keys.iter().map(get_next).collect())
     }
 
     /// Returns all revisions of a key that are not erased.
@@ -312,6 +316,8 @@ pub struct ChangeIter {
     name: String,
     view: CollectionView,
     leaves: ViewLeaves,
+    /// Where the next run of removed records can begin.
+    next_jump_seq: u64,
     end_seq: u64,
     has_failed: bool,
 }
@@ -322,7 +328,14 @@ impl ChangeIter {
         let name = view.descriptor.name.clone();
         let leaves = view.leaves_from(from_seq);
         let view = view.clone();
-        ChangeIter { name, view, leaves, end_seq: u64::MAX, has_failed: false }
+        ChangeIter {
+            name,
+            view,
+            leaves,
+            next_jump_seq: from_seq,
+            end_seq: u64::MAX,
+            has_failed: false,
+        }
     }
 
     /// The view that it reads.
@@ -330,7 +343,23 @@ impl ChangeIter {
         &self.view
     }
 
-    /// Returns the next leaf of any kind, except for erased and expired records.
+    /// Passes the removed records that follow, but no leaf of an erasure among them.
+    fn jump_over_removed(&mut self) {
+        let from_seq = self.leaves.next_seq();
+        let erasures = self.view.collection.erasures.load();
+        let next_erasure =
+            erasures.leaves.get(erasures.leaves.partition_point(|it| it.seq < from_seq));
+        let end_seq = next_erasure.map_or(u64::MAX, |it| it.seq).min(self.view.end_seq);
+        let mut seqs = from_seq..end_seq.max(from_seq);
+        let count = self.view.jump_over_removed(&mut seqs, false);
+        self.next_jump_seq = seqs.start + count;
+        if seqs.start > from_seq {
+            self.leaves = self.view.leaves_from(seqs.start);
+        }
+    }
+
+    /// Returns the next record that is neither erased nor expired, or the next erasure. Leaves of other kinds can come
+    /// too.
     pub fn next_leaf(&mut self) -> Option<Result<StoredLeaf>> {
         if self.has_failed {
             return None;
@@ -341,6 +370,9 @@ impl ChangeIter {
             {
                 self.has_failed = true;
                 return Some(Err(error));
+            }
+            if self.leaves.next_seq() >= self.next_jump_seq {
+                self.jump_over_removed();
             }
             match self.leaves.next()?.and_then(|leaf| self.view.hide_if_expired(leaf)) {
                 Ok(leaf) if leaf.seq >= self.end_seq => return None,

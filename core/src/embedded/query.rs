@@ -43,18 +43,18 @@ pub fn find_with_view(
     target: CollectionRef<'_>,
     query: &FindQuery,
 ) -> Result<(CollectionView, Records)> {
-    let has_small_limit =
-        query.limit_including_skip().is_some_and(|limit| limit <= NON_BLOCKING_RECORDS_MAX);
-    if query.as_of != LogBound::Open || !has_small_limit {
+    if query.as_of != LogBound::Open {
         non_blocking::check_may_block()?;
     }
     let parsed = query.parse()?;
     check_coverage(target, query.as_of, &parsed.shard_query.filter, query.warnings.as_ref())?;
     let view = query_view(target, query.as_of, query.all_revisions)?;
     if non_blocking::is_attempt_active() {
-        let matches: Result<Vec<Record>> =
-            QueryResults::new(target, view.clone(), query, parsed).and_then(Iterator::collect);
-        if matches.is_err() || non_blocking::needs_blocking_retry() {
+        let count_max = NON_BLOCKING_RECORDS_MAX as usize;
+        let matches: Result<Vec<Record>> = QueryResults::new(target, view.clone(), query, parsed)
+            .and_then(|results| results.take(count_max + 1).collect());
+        let is_short = matches.as_ref().is_ok_and(|records| records.len() <= count_max);
+        if !is_short || non_blocking::needs_blocking_retry() {
             query.warnings.iter().for_each(|warnings| drop(warnings.take()));
             non_blocking::check_may_block()?;
         }
@@ -200,7 +200,7 @@ pub fn explain(target: CollectionRef<'_>, query: &FindQuery) -> Result<Explain> 
     let traffic_before = ArchiveTraffic::current_thread();
     let (plan, index) = view.plan(&query)?;
     let mut matches = view.execute_plan(&query, &plan, index.clone())?;
-    let mut records_found: u64 = 0;
+    let mut records_found = matches.skip_entries(skip)?;
     for leaf in matches.by_ref() {
         leaf?;
         records_found += 1;
@@ -267,7 +267,8 @@ impl QueryResults {
     ) -> Result<Self> {
         let view = view.with_mismatch_tracking(request.warnings.is_some());
         let query = SoftDeleteFilter::rewrite_query(&view, &parsed.shard_query)?;
-        let matches = view.find(&query)?;
+        let mut matches = view.find(&query)?;
+        let skipped_count = matches.skip_entries(parsed.skip)?;
 
         let warnings = request.warnings.clone();
         let warnings =
@@ -276,9 +277,9 @@ impl QueryResults {
             matches,
             collection_name: target.name.to_owned(),
             projection: parsed.projection,
-            skip_count: parsed.skip,
+            skip_count: parsed.skip - skipped_count,
             pending_warnings: warnings,
-            has_no_matches: true,
+            has_no_matches: skipped_count == 0,
         })
     }
 

@@ -19,6 +19,7 @@ use crate::embedded::collection::{CollectionRef, with_defaults};
 use crate::embedded::idempotency;
 use crate::embedded::soft_delete::SoftDeleteFilter;
 use crate::error::Result;
+use crate::host::non_blocking;
 use crate::host::suspension::{self, run_suspendable};
 use crate::host::sync::Mutex;
 use crate::named_writes::written::StagedPart;
@@ -156,10 +157,11 @@ impl EmbeddedSession {
     ) -> Result<T> {
         let view = self.view(name)?;
         run_suspendable(|| {
-            if !suspension::is_resumed() {
+            let result = read(&view);
+            if !suspension::is_resumed() && !non_blocking::needs_blocking_retry() {
                 view.collection.operation_counters.count_untimed(operation);
             }
-            read(&view).map_err(|error| self.database.explain_missing_file(error))
+            result.map_err(|error| self.database.explain_missing_file(error))
         })
     }
 }

@@ -182,6 +182,7 @@ impl MemoryReservation {
     }
 
     fn reserve(&mut self, bytes: u64) -> Result<()> {
+        non_blocking::check_may_block()?;
         let bytes = bytes.checked_next_multiple_of(MEMORY_STEP_BYTES).unwrap_or(u64::MAX);
         self.charges.extend(charge(bytes - self.reserved_bytes)?);
         self.reserved_bytes = bytes;

@@ -9,10 +9,12 @@ use crate::error::{Code, Error, Result};
 
 /// The largest document that such a thread converts. Switching threads costs more than the conversion of smaller ones.
 pub const NON_BLOCKING_BYTES_MAX: usize = 32 << 10;
-/// The largest limit of a query that such a thread executes.
+/// The largest result of a query that such a thread executes.
 pub const NON_BLOCKING_RECORDS_MAX: u64 = 100;
 /// An attempt ends when it has examined this much data.
 const BUDGET_BYTES: usize = 256 << 10;
+/// A step of a read, such as an index entry, counts as this much data.
+pub(super) const STEP_BYTES: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AttemptState {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::error::Result;
 use crate::host::memory::{Charging, MemoryCharge, MemoryClaim};
-use crate::host::non_blocking::{self, NON_BLOCKING_BYTES_MAX};
+use crate::host::non_blocking::{self, NON_BLOCKING_BYTES_MAX, STEP_BYTES};
 
 /// Steps between two calls of [`Supervisor::check_cancelled`]. A step reads a record or an index entry.
 const STEPS_PER_CHECK: u32 = 64;
@@ -116,7 +116,9 @@ pub fn check_cancelled() -> Result<()> {
         return Ok(());
     }
     STEPS_SINCE_CHECK.set(0);
-    non_blocking::charge_examined_bytes(NON_BLOCKING_BYTES_MAX)?;
+    if non_blocking::is_attempt_active() {
+        return non_blocking::charge_examined_bytes(STEPS_PER_CHECK as usize * STEP_BYTES);
+    }
     supervisor().map_or(Ok(()), |supervisor| supervisor.check_cancelled())
 }
 

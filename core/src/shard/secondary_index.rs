@@ -261,6 +261,13 @@ impl SecondaryIndex {
         if !needs_older_entries {
             return Ok((!collection.is_erased(hit.seq)).then_some(hit.seq));
         }
+        // No other record can have taken the values while the newest revision of this one has them.
+        let is_own_value = !self.fields.has_nested_paths()
+            && !collection.is_erased(hit.seq)
+            && collection.is_newest_revision_of(record_key, hit.seq, end_seq)?;
+        if is_own_value {
+            return Ok(None);
+        }
         let tables = tables.clone();
         for entry in tables.scan(Bound::Included(key), Bound::Included(key), end_seq, false) {
             let seq = entry?.seq;

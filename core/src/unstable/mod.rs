@@ -126,7 +126,7 @@ pub mod supervision {
         MEMORY_STEP_BYTES, MemoryCharge, MemoryClaim, MemoryReservation,
     };
     pub use crate::host::non_blocking::{
-        NON_BLOCKING_BYTES_MAX, NON_BLOCKING_RECORDS_MAX, try_non_blocking,
+        NON_BLOCKING_BYTES_MAX, NON_BLOCKING_RECORDS_MAX, charge_examined_bytes, try_non_blocking,
     };
     pub use crate::host::supervision::{
         CallerCheck, HelperPermit, Supervisor, admit_long_work, begin_json_conversion,

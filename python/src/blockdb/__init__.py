@@ -57,20 +57,20 @@ from blockdb.errors import (
     Unverified,
     Violation,
 )
-from blockdb.excel import read_excel
 from blockdb.feeds import Changes, Commit, Watch
 from blockdb.filters import Filter
 from blockdb.indexes import Index
 from blockdb.left_out import QueryWarning
 from blockdb.opening import RecoveryWarning, connect, open, repair, restore, verify_backup
 from blockdb.operations import Operation
-from blockdb.parquet import read_parquet
 from blockdb.periods import check_period
 from blockdb.receipts import ProofWarning, check, check_answer, unpack
 from blockdb.records import Find, Records
 from blockdb.settings import Settings
 from blockdb.transaction import Transaction, TransactionCollection
 from blockdb.transfer import ExportOptions, ImportOptions
+lazy from blockdb.excel import read_excel
+lazy from blockdb.parquet import read_parquet
 
 __version__ = _native.VERSION
 

@@ -2,8 +2,8 @@
 
 import json
 
-from blockdb import results
 from blockdb._calls import then
+lazy from blockdb import results
 
 
 def read_field[T](kind: type[T], name: str, answer: str) -> T:

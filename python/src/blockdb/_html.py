@@ -1,8 +1,8 @@
 """Shows records as a table in notebooks."""
 
 from collections.abc import Sequence
-from html import escape
 from typing import Any
+lazy from html import escape
 
 from blockdb._native import Record
 

@@ -9,13 +9,15 @@ from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Any, NoReturn, cast
 
-from blockdb._native import Transaction
+from blockdb._native import Record, Transaction
 from blockdb._unfinished import refuse_unfinished, values_in
 from blockdb.errors import InvalidArgument
 
 ITEMS_MAX = 10_000
 """An iterator with more items is refused. It could be endless."""
 
+_FINISHED = {type(None), bool, int, str, Record}
+"""The usual results, which need no search."""
 _DICTS = (dict, OrderedDict, defaultdict)
 _RESOURCES = (AbstractContextManager, AbstractAsyncContextManager)
 """Files and feeds are iterators too, but a generator cannot replace them."""
@@ -23,6 +25,8 @@ _RESOURCES = (AbstractContextManager, AbstractAsyncContextManager)
 
 def read_ahead[T](result: T, tx: Transaction) -> T:
     """Returns the result with each iterator replaced by a generator of its items."""
+    if type(result) in _FINISHED:
+        return result
     return _with_replacements(result, {id(each): _read(each) for each in _iterators(result, tx)})
 
 

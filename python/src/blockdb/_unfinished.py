@@ -4,16 +4,15 @@ Such work could use the transaction after its commit, so only a part of the writ
 committed. The type and the state of the result decide, whatever its code would do.
 """
 
-import asyncio
-import concurrent.futures
-import inspect
 from collections.abc import Awaitable
 from typing import Any
+lazy import asyncio
+lazy import concurrent.futures
+lazy import inspect
 
 from blockdb.errors import InvalidArgument
 
 _CONTAINERS = (list, tuple, set, frozenset)
-_FUTURES = (asyncio.Future, concurrent.futures.Future)
 
 
 class TransactionQuery:
@@ -30,7 +29,7 @@ def refuse_unfinished(values: list[object]) -> None:
     for each in filter(inspect.iscoroutine, unfinished):
         each.close()
     first = unfinished[0]
-    if isinstance(first, (Awaitable, *_FUTURES)):
+    if isinstance(first, (Awaitable, concurrent.futures.Future)):
         advice = "wait for it in the function, or start it after the transaction"
     else:
         advice = "return a list"
@@ -58,6 +57,6 @@ def values_in(result: object) -> list[object]:
 
 def _is_unfinished(value: Any) -> bool:
     kind = type(value)
-    if issubclass(kind, _FUTURES):
+    if issubclass(kind, (asyncio.Future, concurrent.futures.Future)):
         return not value.done()
     return issubclass(kind, (Awaitable, TransactionQuery))

@@ -1,11 +1,11 @@
 """The document that the function of `update` gets, and the document that is written after it."""
 
-import asyncio
 import contextlib
-import inspect
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextvars import ContextVar
+from types import CoroutineType
 from typing import Any
+lazy import asyncio
 
 from blockdb._native import Record, Transaction, as_stored
 from blockdb._types import Key
@@ -93,7 +93,7 @@ class Update[D = dict[str, Any]]:
     def _changed(self, returned: Any) -> Any:
         if returned is None or returned is self.document:
             return self.document
-        if inspect.iscoroutine(returned):
+        if isinstance(returned, CoroutineType):
             returned.close()
             raise InvalidArgument("update cannot wait for an async function; use blockdb.aio")
         # `lambda it: it.pop("address")` returns a part by accident.

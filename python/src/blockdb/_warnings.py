@@ -1,7 +1,7 @@
 """The warnings of declarations and feeds."""
 
-import inspect
 import warnings
+lazy import inspect
 
 
 class DeclarationWarning(UserWarning):

@@ -7,7 +7,7 @@ from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from datetime import date, datetime
 from typing import Any, Literal, Unpack, overload
 
-from blockdb import _native, results
+from blockdb import _native
 from blockdb._answers import discard, read_field
 from blockdb._calls import in_steps, remaining_ms, then
 from blockdb._native import Record, flag, mapping, operands, text, texts, unsigned
@@ -19,16 +19,17 @@ from blockdb.filters import Filter
 from blockdb.groups import Groups, described
 from blockdb.indexes import stored_fields
 from blockdb.models import reader
-from blockdb.models.changes import hide_in_change
 from blockdb.models.conversion import as_text
 from blockdb.models.naming import stored_path, warn_of_aliases
 from blockdb.models.writing import refuse_part
 from blockdb.periods import _period, _reported
 from blockdb.receipts import ProofWarning, _verified
 from blockdb.records import Find, Records, moment, names, order
-from blockdb.results.changes import change_of
 from blockdb.settings import Settings, stored_settings
 from blockdb.transaction import Item, Transaction, transact
+lazy from blockdb import results
+lazy from blockdb.models.changes import hide_in_change
+lazy from blockdb.results.changes import change_of
 
 
 def _keys(given: Any) -> list[str]:
@@ -434,7 +435,9 @@ class Collection[D = dict[str, Any]]:
         >>> events.find_one({"user": "u2"}).key
         'e-2'
         """
-        return self.find(filter, sort=sort).first()
+        warn_of_aliases(self._kind, filter)
+        page = self._native.find(filter, order(self._kind, sort), [], 1).pages(None).next()
+        return page[0] if page else None
 
     def count(
         self,

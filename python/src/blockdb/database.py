@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Unpack, overload
 
-from blockdb import _folders, _native, results
+from blockdb import _folders, _native
 from blockdb._answers import read_field
 from blockdb._calls import then
 from blockdb._native import Record, flag, mapping, text, texts
@@ -24,6 +24,7 @@ from blockdb.records import names
 from blockdb.settings import Settings, stored_settings
 from blockdb.transaction import Transaction, transact
 from blockdb.transfer import Transfers
+lazy from blockdb import results
 
 
 class BackupWarning(UserWarning):

@@ -12,7 +12,7 @@ from contextlib import closing
 from datetime import datetime, time, tzinfo
 from itertools import islice, zip_longest
 from typing import Any
-from zipfile import BadZipFile
+lazy from zipfile import BadZipFile
 
 from blockdb.errors import InvalidArgument
 from blockdb.rows import Row, documents

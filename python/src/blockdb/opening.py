@@ -1,12 +1,14 @@
 """Opens, connects to, restores and repairs databases."""
 
+import json
 import os
 import warnings
 from collections.abc import Mapping
 from datetime import datetime
 
-from blockdb import _folders, _native, results
+from blockdb import _folders, _native
 from blockdb.database import Database
+lazy from blockdb import results
 
 
 class RecoveryWarning(UserWarning):
@@ -22,7 +24,8 @@ def opened(
     database = Database(native, os.fspath(path))
     if folder is not None:
         _folders.opened[database] = folder
-    for warning in database.recovery.warnings if database.recovery else ():
+    # The classes of the reports take long to import, so this reads the text itself.
+    for warning in json.loads(native.recovery() or "{}").get("warnings", ()):
         warnings.warn(warning, RecoveryWarning, stacklevel=3)
     return database
 

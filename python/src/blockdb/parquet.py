@@ -7,10 +7,10 @@ written to a temporary file next to the target. Memory is limited by the records
 from __future__ import annotations
 
 import os
-import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import tzinfo
 from typing import TYPE_CHECKING, Any
+lazy import tempfile
 
 from blockdb._native import OutputFile, Record
 from blockdb.errors import InvalidArgument

@@ -4,8 +4,9 @@ import os
 import warnings
 from datetime import date
 
-from blockdb import _native, results
+from blockdb import _native
 from blockdb.receipts import ProofWarning
+lazy from blockdb import results
 
 
 def check_period(

@@ -7,7 +7,8 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Any
 
-from blockdb import _native, results
+from blockdb import _native
+lazy from blockdb import results
 
 
 class ProofWarning(UserWarning):

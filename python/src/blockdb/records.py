@@ -12,20 +12,20 @@ import operator
 import os
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from datetime import datetime
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Self, overload
 
-from blockdb import _html, _native, results, tables
+from blockdb import _html, _native, tables
 from blockdb._calls import then
 from blockdb._native import Record
 from blockdb._unfinished import TransactionQuery
 from blockdb.errors import Error, InvalidArgument
 from blockdb.filters import Filter
 from blockdb.models.naming import check_sort_key
-from blockdb.parquet import CHUNK_ROWS, ParquetFile
 from blockdb.tables import ArrowStream
+lazy from blockdb import results
+lazy from blockdb.parquet import CHUNK_ROWS, ParquetFile
 
 if TYPE_CHECKING:
     import pandas
@@ -49,6 +49,8 @@ def names(name: str, given: str | Iterable[str]) -> list[str]:
     """
     if isinstance(given, str):
         return [given]
+    if isinstance(given, (list, tuple)):
+        return list(given)
     # Only the keys of a mapping count. That is wrong for pymongo's `-1` and `0`.
     if isinstance(given, Mapping) and name in _FORMS:
         if any(isinstance(it, Mapping) or str(it).lower() in _OTHER for it in given.values()):
@@ -61,7 +63,7 @@ def names(name: str, given: str | Iterable[str]) -> list[str]:
 def order(model: type[Any] | None, sort: str | Iterable[str]) -> list[str]:
     """Like `names`, for the argument `sort` of a collection with this model."""
     keys = names("sort", sort)
-    for key in keys if isinstance(keys, list) else []:
+    for key in keys if model is not None and isinstance(keys, list) else []:
         check_sort_key(model, key)
     return keys
 
@@ -216,12 +218,14 @@ class Records[D = dict[str, Any], T = Record[D]]:
         return _html.table(records)
 
 
-@dataclass(frozen=True, slots=True)
 class Window:
     """The part of its result that a query returns."""
 
-    skip: int
-    limit: int | None
+    __slots__ = ("limit", "skip")
+
+    def __init__(self, skip: int, limit: int | None) -> None:
+        self.skip = skip
+        self.limit = limit
 
     def sliced(self, start: int, stop: int | None) -> Window:
         """Returns the part of this one from `start` on, and before `stop`."""
@@ -339,18 +343,21 @@ class Find[D = dict[str, Any]](Query[D]):
         skip: int = 0,
     ) -> None:
         # The engine rejects a filter that is not a mapping.
-        own: Any = dict(filter) if isinstance(filter, Mapping) else filter
+        own: Any = dict(filter) if isinstance(filter, (dict, Mapping)) else filter
 
         def find(part: Window) -> _native.ResultSet:
             return collection.find(own, sort, fields, part.limit, as_of, all_revisions, part.skip)
 
-        super().__init__(find, Window(skip, limit), f"find in {name}: {own or {}}")
+        super().__init__(find, Window(skip, limit), name)
         self._collection = collection
         self._filter = own
         self._sort = sort
         self._fields = fields
         self._as_of = as_of
         self._all_revisions = all_revisions
+
+    def __repr__(self) -> str:
+        return f"<find in {self._words}: {self._filter or {}}>"
 
     def _count(self) -> int:
         if self._window.limit is not None:

@@ -4,7 +4,7 @@ import functools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol, Unpack, overload
 
-from blockdb import _green, _native, results
+from blockdb import _green, _native
 from blockdb._calls import then
 from blockdb._lazy import read_ahead
 from blockdb._native import Record
@@ -17,6 +17,7 @@ from blockdb.models import reader
 from blockdb.models.naming import warn_of_aliases
 from blockdb.models.writing import refuse_part
 from blockdb.records import Query, Records, TransactionFind, TransactionScan, Window, names, order
+lazy from blockdb import results
 
 type Item[T] = T | Record[Any] | tuple[Key | None, T | Record[Any]]
 """A document, or a pair of key and document."""
@@ -89,8 +90,12 @@ class Transaction:
         self._is_ended_by_caller = False
         self.id = native.id
         """The transaction's id, which is also stored in its records."""
-        self.committed: results.CommitInfo | None = None
+        self._report: str | None = None
+
+    @property
+    def committed(self) -> results.CommitInfo | None:
         """The result of the commit; `None` before the commit."""
+        return None if self._report is None else results.read(results.CommitInfo, self._report)
 
     @property
     def state(self) -> str:
@@ -138,12 +143,16 @@ class Transaction:
         then safe only under its `request_id`. After any other error, nothing is stored.
         `db.transaction(function)` runs an aborted transaction again automatically.
         """
-        self._is_ended_by_caller = True
-        return then(self._native.commit(), self._committed)
+        return results.read(results.CommitInfo, self._commit())
 
-    def _committed(self, told: str) -> results.CommitInfo:
-        self.committed = results.read(results.CommitInfo, told)
-        return self.committed
+    def _commit(self) -> str:
+        """Returns the report as text, because most callers never read it."""
+        self._is_ended_by_caller = True
+        return then(self._native.commit(), self._keep_report)
+
+    def _keep_report(self, report: str) -> str:
+        self._report = report
+        return report
 
     def _commit_record(self, collection: str, key: Key, model: Any) -> Record[Any]:
         """Commits, and returns the record that was written last under `key`."""
@@ -200,7 +209,7 @@ class Transaction:
         if kind is None and self._is_ended_by_caller:
             return None
         # If the transaction was already aborted, its commit raises the reason.
-        end: Callable[[], object] = self.commit if kind is None else self.rollback
+        end: Callable[[], object] = self._commit if kind is None else self.rollback
         return end()
 
     def __exit__(

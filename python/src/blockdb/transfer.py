@@ -6,9 +6,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, tzinfo
 from typing import Any, Literal, TypedDict, Unpack
 
-from blockdb import _native, results
+from blockdb import _native
 from blockdb._zones import zone_name
 from blockdb.errors import InvalidArgument
+lazy from blockdb import results
 
 type _Path = str | os.PathLike[str]
 

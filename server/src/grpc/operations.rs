@@ -8,13 +8,13 @@ use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
 use blockdb::unstable::collections::Filter;
 use blockdb::{Document, Error, Object, Result};
-use blockdb_proto::v1;
+use blockdb_proto::{Message, v1};
 
 use crate::app::App;
 use crate::grpc::message_limits::split_text;
 use crate::grpc::responses::{
-    GrpcRequest, GrpcResult, ResponseStream, run_admin_call, run_call, run_streaming,
-    stream_from_vec,
+    GrpcRequest, GrpcResult, ResponseStream, SHORT_REQUEST_BYTES_MAX, run_admin_call, run_call,
+    run_read, run_streaming, stream_from_vec,
 };
 use crate::requests::stream::ChunkSender;
 
@@ -60,9 +60,11 @@ pub async fn perform(
     // The `facts` of a registration are the `OperationSpec` of the operation.
     let registration =
         operation::find_operation(&request.operation).map_err(|error| status_from_error(&error))?;
+    let short_read = short_aggregation(&request);
+    let bytes = request.encoded_len();
     let execute =
         move |app: &App, control: &OperationControl<'_>| -> Result<Vec<v1::PerformResponse>> {
-            let arguments = wire::decode_document(request.arguments)?;
+            let arguments = wire::decode_document(request.arguments.clone())?;
             Filter::check_argument_limits(&arguments)?;
             let arguments = nest_body_argument(&registration.facts, arguments)?;
             let parts =
@@ -82,11 +84,24 @@ pub async fn perform(
     }
     let execute = move |app: &App| execute(app, &OperationControl::default());
     // An urgent operation is short, and does not queue behind the calls of other clients.
-    let parts = match registration.facts.is_urgent {
-        true => run_admin_call(&app, execute).await?,
-        false => run_call(&app, execute).await?,
+    let parts = match short_read {
+        _ if registration.facts.is_urgent => run_admin_call(&app, execute).await?,
+        Some(collection) => run_read(&app, &collection, bytes, execute).await?,
+        None => run_call(&app, execute).await?,
     };
     Ok(parts.map(stream_from_vec))
+}
+
+/// Returns the collection if the request is an aggregation with short arguments.
+fn short_aggregation(request: &v1::PerformRequest) -> Option<String> {
+    if request.operation != "collection.aggregate"
+        || request.encoded_len() > SHORT_REQUEST_BYTES_MAX
+    {
+        return None;
+    }
+    // The call itself reports invalid arguments.
+    let arguments = wire::decode_document(request.arguments.clone()).ok()?;
+    arguments.text("collection").ok()?.map(str::to_owned)
 }
 
 /// Some HTTP routes take one argument as their whole body. If `arguments` has the fields of such a body, this moves

@@ -7,7 +7,7 @@ use blockdb::api::pagination::Snapshot;
 use blockdb::api::position::LogSpan;
 use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
-use blockdb::unstable::supervision::{self, NON_BLOCKING_BYTES_MAX, NON_BLOCKING_RECORDS_MAX};
+use blockdb::unstable::supervision::NON_BLOCKING_BYTES_MAX;
 use blockdb::{LogBound, QueryWarnings, Record, Result};
 use blockdb_proto::{Message, v1};
 use tonic::Response;
@@ -15,14 +15,13 @@ use tonic::Response;
 use crate::app::App;
 use crate::grpc::message_limits::take_fitting_items;
 use crate::grpc::responses::{
-    DocumentEncoding, GrpcRequest, GrpcResult, RecordListing, ResponseStream, register_request_id,
-    run_call, stream_from_vec, stream_records,
+    DocumentEncoding, GrpcRequest, GrpcResult, RecordListing, ResponseStream,
+    SHORT_REQUEST_BYTES_MAX, register_request_id, respond, run_call, run_read, stream_from_vec,
+    stream_records,
 };
 
 /// Documents of a page. The rest of a message of 4 MiB is for keys and other fields.
 const PAGE_BYTES_MAX: usize = 3 << 20;
-/// A longer query may have so many conditions that it needs another thread.
-const INLINE_QUERY_BYTES_MAX: usize = 1 << 10;
 
 /// Returns the collection and the query. `warnings` counts the values that the query skips, if the request asks for
 /// that.
@@ -37,14 +36,16 @@ pub async fn insert(grpc_request: GrpcRequest<v1::InsertRequest>) -> GrpcResult<
     let GrpcRequest { app, encoding, request } = grpc_request;
     let bytes = request.encoded_len();
     let v1::InsertRequest { collection, item, transaction, request } = request;
-    let decode = move || wire::decode_item(wire::required_field(item, "item")?);
     if let Some(id) = transaction {
-        return run_call(&app, move |app| {
-            let key = app.transactions.acquire(&id)?.collection(&collection).insert(decode()?)?;
-            Ok(v1::Record { collection, key, ..Default::default() })
-        })
-        .await;
+        let name = collection.clone();
+        let insert = move |app: &App| {
+            let item = wire::decode_item(wire::required_field(item.clone(), "item")?)?;
+            let key = app.transactions.acquire(&id)?.collection(&collection).insert(item)?;
+            Ok(v1::Record { collection: collection.clone(), key, ..Default::default() })
+        };
+        return respond(app.transaction_step(&name, bytes, insert).await);
     }
+    let decode = move || wire::decode_item(wire::required_field(item, "item")?);
     let request = register_request_id(&app, request);
     let decode = move || Ok(InsertWithRequestId { item: decode()?, request: request? });
     let record =
@@ -54,16 +55,21 @@ pub async fn insert(grpc_request: GrpcRequest<v1::InsertRequest>) -> GrpcResult<
 
 pub async fn put(grpc_request: GrpcRequest<v1::PutRequest>) -> GrpcResult<v1::Record> {
     let GrpcRequest { app, encoding, request } = grpc_request;
+    if let Some(id) = request.transaction.clone() {
+        let (name, bytes) = (request.collection.clone(), request.encoded_len());
+        let put = move |app: &App| {
+            let v1::PutRequest { collection, key, document, expect, .. } = &request;
+            let document = wire::decode_document(document.clone())?;
+            let open_transaction = app.transactions.acquire(&id)?;
+            let key = open_transaction.collection(collection).put(key, document, *expect)?;
+            Ok(v1::Record { collection: collection.clone(), key, ..Default::default() })
+        };
+        return respond(app.transaction_step(&name, bytes, put).await);
+    }
     run_call(&app, move |app| {
         let document = wire::decode_document(request.document)?;
         let key = &request.key;
         let expect = request.expect;
-        if let Some(id) = request.transaction {
-            let open_transaction = app.transactions.acquire(&id)?;
-            let key =
-                open_transaction.collection(&request.collection).put(key, document, expect)?;
-            return Ok(v1::Record { collection: request.collection, key, ..Default::default() });
-        }
         let collection = app.db.collection(&request.collection);
         let record = match register_request_id(app, request.request)? {
             Some(id) => collection.put_once(key, document, expect, &id),
@@ -76,26 +82,23 @@ pub async fn put(grpc_request: GrpcRequest<v1::PutRequest>) -> GrpcResult<v1::Re
 
 pub async fn get(grpc_request: GrpcRequest<v1::GetRequest>) -> GrpcResult<v1::GetResponse> {
     let GrpcRequest { app, encoding, request } = grpc_request;
+    let (name, bytes) = (request.collection.clone(), request.encoded_len());
     let Some(id) = request.transaction.clone() else {
-        let collection = request.collection.clone();
-        let found =
-            app.point_read(&collection, move |app| read_record(app, encoding, &request)).await;
-        return found.map(Response::new).map_err(|error| status_from_error(&error));
+        return respond(
+            app.point_read(&name, move |app| read_record(app, encoding, &request)).await,
+        );
     };
-    // In a transaction, a read may wait for locks of other transactions.
-    run_call(&app, move |app| {
+    let get = move |app: &App| {
         let open_transaction = app.transactions.acquire(&id)?;
         let collection = open_transaction.collection(&request.collection);
         let found = match request.for_update {
             true => collection.get_for_update(&request.key),
             false => collection.get(&request.key),
         }?;
-        Ok(v1::GetResponse {
-            record: found.map(|record| encoding.encode_record(record)),
-            left_out: Vec::new(),
-        })
-    })
-    .await
+        let record = found.map(|record| encoding.encode_read_record(record)).transpose()?;
+        Ok(v1::GetResponse { record, left_out: Vec::new() })
+    };
+    respond(app.transaction_step(&name, bytes, get).await)
 }
 
 /// Converts a record that was written. Long documents are converted on another thread.
@@ -123,27 +126,22 @@ pub fn read_record(
     let encoded_warnings =
         if warnings.is_empty() { Vec::new() } else { wire::encode_warnings(&warnings.into()) };
     let found = collection.get_revision_or_as_of(&request.key, request.revision, as_of)?;
-    if let Some(record) = found.as_ref().filter(|_| encoding == DocumentEncoding::Json) {
-        // The conversion to JSON cannot be interrupted, so the supervisor of the call learns its size first.
-        supervision::begin_json_conversion(record.document.len_bytes())?;
-    }
-    Ok(v1::GetResponse {
-        record: found.map(|record| encoding.encode_record(record)),
-        left_out: encoded_warnings,
-    })
+    let record = found.map(|record| encoding.encode_read_record(record)).transpose()?;
+    Ok(v1::GetResponse { record, left_out: encoded_warnings })
 }
 
 pub async fn get_many(
     grpc_request: GrpcRequest<v1::GetManyRequest>,
 ) -> GrpcResult<v1::GetManyResponse> {
     let GrpcRequest { app, encoding, request } = grpc_request;
-    run_call(&app, move |app| {
+    run_read(&app, &request.collection.clone(), request.encoded_len(), move |app| {
         let name = &request.collection;
         let keys: Vec<&str> = request.keys.iter().map(String::as_str).collect();
         let engine = app.authorized_engine("get_many", name)?;
         let snapshot = Snapshot::for_keys(engine, name, &keys, request.cursor.as_deref())?;
         let found = keys.iter().map(|key| -> Result<v1::GetResponse> {
-            let record = snapshot.get(key)?.map(|record| encoding.encode_record(record));
+            let record =
+                snapshot.get(key)?.map(|it| encoding.encode_read_record(it)).transpose()?;
             Ok(v1::GetResponse { record, left_out: Vec::new() })
         });
         // With `in_parts`, the client accepts a part of the result and a cursor. Otherwise it expects all of it.
@@ -157,11 +155,10 @@ pub async fn get_many(
 
 pub async fn history(grpc_request: GrpcRequest<v1::HistoryRequest>) -> GrpcResult<v1::Records> {
     let GrpcRequest { app, encoding, request } = grpc_request;
-    run_call(&app, move |app| {
+    run_read(&app, &request.collection.clone(), request.encoded_len(), move |app| {
         let cursor = request.cursor.as_deref();
         let mut revisions = app.revisions(&request.collection, &request.key, cursor)?;
-        let records =
-            revisions.by_ref().map(|record| record.map(|record| encoding.encode_record(record)));
+        let records = revisions.by_ref().map(|record| encoding.encode_read_record(record?));
         let (records, has_more) = take_fitting_items(records, request.in_parts)?;
         let last = records.last().filter(|_| has_more);
         let next_cursor = last.map(|last| revisions.cursor_of(last.seq, last.time_us));
@@ -208,9 +205,7 @@ fn find_non_blocking(
     encoding: DocumentEncoding,
     request: &v1::FindRequest,
 ) -> Option<ResponseStream<v1::Records>> {
-    let is_short = request.limit?.saturating_add(request.skip) <= NON_BLOCKING_RECORDS_MAX
-        && request.encoded_len() <= INLINE_QUERY_BYTES_MAX;
-    if !is_short || request.transaction.is_some() {
+    if request.encoded_len() > SHORT_REQUEST_BYTES_MAX || request.transaction.is_some() {
         return None;
     }
     let warnings = QueryWarnings::default();
@@ -299,12 +294,14 @@ pub async fn explain(grpc_request: GrpcRequest<v1::FindRequest>) -> GrpcResult<v
 
 pub async fn count(grpc_request: GrpcRequest<v1::CountRequest>) -> GrpcResult<v1::CountResponse> {
     let GrpcRequest { app, request, .. } = grpc_request.with_memory_for_decoding().await?;
-    run_call(&app, move |app| {
+    let (name, bytes) = (request.collection.clone(), request.encoded_len());
+    let is_in_transaction = request.transaction.is_some();
+    let count = move |app: &App| {
         let name = &request.collection;
-        let as_of = wire::decode_log_bound(request.as_of)?;
+        let as_of = wire::decode_log_bound(request.as_of.clone())?;
         let is_unfiltered =
             request.filter.is_none() && as_of == LogBound::Open && !request.all_revisions;
-        let query = FindQuery::new(wire::decode_filter(request.filter)?)?.as_of(as_of);
+        let query = FindQuery::new(wire::decode_filter(request.filter.clone())?)?.as_of(as_of);
         let query = query.all_revisions(request.all_revisions);
         let warnings = QueryWarnings::default();
         let query = if request.count_left_out { query.with_warnings(&warnings) } else { query };
@@ -314,8 +311,11 @@ pub async fn count(grpc_request: GrpcRequest<v1::CountRequest>) -> GrpcResult<v1
             None => app.db.collection(name).find_by_query(query).count(),
         }?;
         Ok(v1::CountResponse { count, left_out: wire::encode_warnings(&warnings) })
-    })
-    .await
+    };
+    match is_in_transaction {
+        true => run_call(&app, count).await,
+        false => run_read(&app, &name, bytes, count).await,
+    }
 }
 
 pub async fn changes(

@@ -9,6 +9,7 @@ use blockdb::api::pagination::Snapshot;
 use blockdb::api::remote::request_slots::{RESPONSE_RETENTION_SECONDS, client_id_from_slot};
 use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
+use blockdb::unstable::supervision;
 use blockdb::{Record, Records, RequestId, Result, Transaction, TransactionState};
 use blockdb_proto::{Message, v1};
 use tokio_stream::{Stream, StreamExt};
@@ -35,6 +36,9 @@ pub const MESSAGE_BYTES_TARGET: usize = 128 << 10;
 /// The memory of a decoded query for each byte of its message. A value can have a single byte.
 const DECODED_BYTES_PER_BYTE: u64 = 32;
 
+/// A longer request may have so many conditions or keys that it needs another thread.
+pub const SHORT_REQUEST_BYTES_MAX: usize = 1 << 10;
+
 /// The request metadata with which a client asks for documents in JSON.
 pub const ENCODING_HEADER: &str = "blockdb-documents";
 
@@ -57,6 +61,15 @@ impl DocumentEncoding {
         } else {
             DocumentEncoding::Cbor
         }
+    }
+
+    /// Encodes a record that a call has read. This cannot be interrupted, so the supervisor learns its size first.
+    pub fn encode_read_record(self, record: Record) -> Result<v1::Record> {
+        supervision::charge_examined_bytes(record.document.len_bytes())?;
+        if self == DocumentEncoding::Json {
+            supervision::begin_json_conversion(record.document.len_bytes())?;
+        }
+        Ok(self.encode_record(record))
     }
 
     /// Encodes a record.
@@ -113,7 +126,26 @@ pub async fn run_call<T: Send + 'static>(
     app: &App,
     work: impl FnOnce(&App) -> Result<T> + Send + 'static,
 ) -> GrpcResult<T> {
-    app.run_blocking(work).await.map(Response::new).map_err(|error| status_from_error(&error))
+    respond(app.run_blocking(work).await)
+}
+
+/// Returns the result of a call as its response.
+pub fn respond<T>(result: Result<T>) -> GrpcResult<T> {
+    result.map(Response::new).map_err(|error| status_from_error(&error))
+}
+
+/// Like [`run_call`], for a read of `collection` that is often short. It is first tried on this thread, unless its
+/// request has so many `bytes` that it can hardly be short.
+pub async fn run_read<T: Send + 'static>(
+    app: &App,
+    collection: &str,
+    bytes: usize,
+    work: impl Fn(&App) -> Result<T> + Send + 'static,
+) -> GrpcResult<T> {
+    match bytes <= SHORT_REQUEST_BYTES_MAX {
+        true => respond(app.point_read(collection, work).await),
+        false => run_call(app, work).await,
+    }
 }
 
 /// Like [`run_call`], for calls that end a transaction. They skip the queue, because the calls in it may wait for the
@@ -122,10 +154,7 @@ pub async fn run_call_bypassing_queue<T: Send + 'static>(
     app: &App,
     work: impl FnOnce(&App) -> Result<T> + Send + 'static,
 ) -> GrpcResult<T> {
-    app.call_without_admission(work)
-        .await
-        .map(Response::new)
-        .map_err(|error| status_from_error(&error))
+    respond(app.call_without_admission(work).await)
 }
 
 /// Returns the messages of `produce` as a stream. An error of `produce` ends the stream with a status.

@@ -29,8 +29,20 @@ use crate::requests::middleware::{GRPC_SERVICE_PREFIX, Middleware};
 use crate::transport::connections::{ConnectionActivity, InFlightRequest, RequestHandler};
 
 /// The unary methods that programs call in quick succession.
-const STREAMABLE_METHODS: [&str; 7] =
-    ["Get", "GetEach", "Insert", "InsertEach", "Put", "FindPage", "Transact"];
+const STREAMABLE_METHODS: [&str; 12] = [
+    "Get",
+    "GetEach",
+    "GetMany",
+    "History",
+    "Count",
+    "Insert",
+    "InsertEach",
+    "Put",
+    "FindPage",
+    "Transact",
+    "Begin",
+    "Commit",
+];
 
 /// Serves call streams, and passes all other requests on.
 #[derive(Debug)]

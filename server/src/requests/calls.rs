@@ -149,6 +149,29 @@ impl App {
         supervision::try_non_blocking(|| work(self))
     }
 
+    /// Runs `work`, which reads or writes one record of `collection` in an open transaction. Like
+    /// [`App::point_read`], it uses the current thread unless it has to wait, or its request has many `bytes`.
+    pub async fn transaction_step<T: Send + 'static>(
+        &self,
+        collection: &str,
+        bytes: usize,
+        work: impl Fn(&App) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let is_short = bytes <= supervision::NON_BLOCKING_BYTES_MAX
+            && !self.transactions.spans_groups()
+            && self.is_read_unaudited(collection);
+        let permits = self.caller_permits();
+        if is_short && let Some(permit) = permits.try_acquire(PermitKind::Call, 1) {
+            // The supervisor charges the memory of the transaction.
+            let supervisor = CallSupervisor::new(permits, self.client.clone(), true);
+            let attempt = || supervision::try_non_blocking(|| work(self));
+            if let Some(result) = supervisor.supervise(Some(permit), attempt) {
+                return result;
+            }
+        }
+        self.run_blocking(work).await
+    }
+
     /// Runs `work`, which reads a feed. It waits for a permit however many calls are waiting, because the number of
     /// feeds is limited.
     pub async fn run_feed_read<T: Send + 'static>(

@@ -104,7 +104,7 @@ pub fn is_short_remote_call(object: &NativeObject, request: &[u8]) -> bool {
 fn is_single_rpc(request: &[u8]) -> Result<bool> {
     let mut decoder = RequestDecoder::new(request);
     Ok(match (decoder.read_text()?, decoder.read_optional(RequestDecoder::read_text)?) {
-        ("insert" | "put", Some(_)) => true,
+        ("insert" | "put" | "count" | "get_many" | "history", Some(_)) => true,
         ("get", Some(_)) => {
             let _key = decoder.read_text()?;
             let _revision = decoder.read_optional(RequestDecoder::read_number)?;

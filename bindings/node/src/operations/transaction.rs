@@ -28,24 +28,29 @@ impl CommitLookup {
 /// A transaction that JavaScript holds.
 pub struct OpenTransaction {
     pub tx: Transaction,
+    /// Whether its database runs in this process.
+    pub is_embedded: bool,
     /// `None` if the transaction has no name, or is that of an update.
     lookup: Option<CommitLookup>,
 }
 
-fn hold(tx: Transaction, lookup: Option<CommitLookup>) -> NativeResponse {
-    NativeResponse::Resource(NativeObject::Transaction(Box::new(OpenTransaction { tx, lookup })))
+fn hold(tx: Transaction, is_embedded: bool, lookup: Option<CommitLookup>) -> NativeResponse {
+    let open = OpenTransaction { tx, is_embedded, lookup };
+    NativeResponse::Resource(NativeObject::Transaction(Box::new(open)))
 }
 
 /// Begins a transaction, which can be that of an update.
 pub fn begin(db: &Db, is_update: bool, mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
     let options = request.transaction_options()?;
     match request.bound_request_id()? {
-        None => Ok(hold(db.begin(options)?, None)),
-        Some(id) if is_update => Ok(hold(db.begin_once(options, &id.of_update())?, None)),
+        None => Ok(hold(db.begin(options)?, db.is_embedded(), None)),
+        Some(id) if is_update => {
+            Ok(hold(db.begin_once(options, &id.of_update())?, db.is_embedded(), None))
+        }
         Some(id) => {
             let lookup = CommitLookup { db: db.clone(), id };
             match db.begin_once(options, &id) {
-                Ok(tx) => Ok(hold(tx, Some(lookup))),
+                Ok(tx) => Ok(hold(tx, db.is_embedded(), Some(lookup))),
                 Err(error) => lookup.explain(error),
             }
         }
@@ -87,11 +92,11 @@ impl OpenTransaction {
             "next_attempt" => {
                 let code = request.read_optional(RequestDecoder::read_text)?.and_then(Code::parse);
                 match tx.next_attempt(code)? {
-                    Some(next) => hold(next, self.lookup.clone()),
+                    Some(next) => hold(next, self.is_embedded, self.lookup.clone()),
                     None => ().into(),
                 }
             }
-            "again" => hold(tx.begin_next_attempt()?, self.lookup.clone()),
+            "again" => hold(tx.begin_next_attempt()?, self.is_embedded, self.lookup.clone()),
             _ => return Err(unknown_operation_error(operation)),
         })
     }

@@ -30,7 +30,7 @@ struct SuspendedCall {
 /// Like [`CallExecutor::start`](super::CallExecutor::start), but `body` runs on this thread, and again on the
 /// thread that wakes or cancels the call. So `on_done` can run before this returns.
 ///
-/// Neither function may block or work for long. So `body` must be one `get`, `insert` or `put` of a client, outside of
+/// Neither function may block or work for long. So `body` must be one request of a client, outside of
 /// transactions. An embedded database does not qualify, because it wakes calls while it holds its mutexes.
 pub fn start_inline<T: 'static>(
     body: impl FnMut() -> Result<T> + Send + 'static,

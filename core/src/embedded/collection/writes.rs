@@ -9,6 +9,7 @@ use crate::collection::{CollectionOptions, DEFAULT_COLLECTION_NAME};
 use crate::database::Database;
 use crate::document::{Document, Timestamp, key_from_value, validate_key};
 use crate::error::{Code, Error, Result};
+use crate::host::non_blocking;
 use crate::host::suspension::{self, run_suspendable};
 use crate::query::decoding::check_value_count;
 use crate::shard::entry::idempotency::IdempotencyKey;
@@ -38,6 +39,7 @@ impl CollectionRef<'_> {
                 if error.code() == Code::CollectionNotFound
                     && self.name == DEFAULT_COLLECTION_NAME =>
             {
+                non_blocking::check_may_block()?;
                 let options = CollectionOptions::new().if_not_exists(true);
                 self.database.create_collection(DEFAULT_COLLECTION_NAME, &options, self.actor)
             }

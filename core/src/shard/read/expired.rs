@@ -17,6 +17,8 @@ use crate::shard::read::holds::ActiveHold;
 use crate::shard::state::CollectionView;
 
 const DAY_US: i64 = 86_400_000_000;
+/// Reading a shorter run of erased records costs less than beginning anew after it.
+const JUMP_LEAVES_MIN: u64 = 64;
 
 /// A number of days in microseconds.
 pub(crate) fn days_to_us(days: u64) -> i64 {
@@ -115,6 +117,30 @@ impl CollectionView {
     pub fn hide_if_expired(&self, leaf: StoredLeaf) -> Result<StoredLeaf> {
         let is_expired = leaf.kind == LeafKind::Record && self.is_expired(leaf.seq)?;
         Ok(if is_expired { leaf.into_erased() } else { leaf })
+    }
+
+    /// Shortens `seqs` by the expired records and the long runs of erased ones at its start, or with `is_reverse` at
+    /// its end. Returns the number of leaves from there to the next such run.
+    pub fn jump_over_removed(&self, seqs: &mut Range<u64>, is_reverse: bool) -> u64 {
+        if let Some(cutoff) = self.expiry_cutoff.as_ref().filter(|it| it.holds.is_empty()) {
+            seqs.start = seqs.start.max(cutoff.unknown_seqs.start.min(seqs.end));
+        }
+        let erasures = self.collection.erasures.load();
+        let runs = erasures.positions.runs();
+        let runs = &runs[runs.partition_point(|(_, last)| *last < seqs.start)..];
+        let runs = &runs[..runs.partition_point(|(first, _)| *first < seqs.end)];
+        let mut long_runs = (runs.iter())
+            .filter(|(first, last)| last - first >= JUMP_LEAVES_MIN)
+            .map(|(first, last)| *first..last.saturating_add(1));
+        while let Some(run) = if is_reverse { long_runs.next_back() } else { long_runs.next() } {
+            match is_reverse {
+                false if run.start > seqs.start => return run.start - seqs.start,
+                true if run.end < seqs.end => return seqs.end - run.end,
+                false => seqs.start = run.end.min(seqs.end),
+                true => seqs.end = run.start.max(seqs.start),
+            }
+        }
+        seqs.end.saturating_sub(seqs.start)
     }
 
     /// Removes the positions of expired records from `seqs`.

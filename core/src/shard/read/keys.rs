@@ -12,6 +12,7 @@
 use std::ops::Bound;
 
 use crate::error::Result;
+use crate::host::supervision;
 use crate::ledger::StoredLeaf;
 use crate::lsm::{TableEntry, TableHit};
 use crate::shard::open_collection::OpenCollection;
@@ -85,6 +86,7 @@ impl CollectionView {
         collection.check_no_lost_keys()?;
         let tables = collection.tables.load_full();
         let entries = tables.scan(Bound::Included(key), Bound::Included(key), self.end_seq, false);
+        let entries = entries.map(|entry| supervision::check_cancelled().and(entry));
         if !collection.has_personal_keys {
             return entries.collect();
         }

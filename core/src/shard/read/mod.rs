@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use self::leaf_batch::LeafBatch;
 use crate::error::Result;
-use crate::host::supervision;
+use crate::host::{non_blocking, supervision};
 use crate::ledger::{
     BorrowedBody, BorrowedLeaf, CachedRecord, LedgerIter, LedgerReader, StoredLeaf,
 };
@@ -171,9 +171,12 @@ impl CollectionView {
     /// Returns all revisions of `key`, oldest first.
     pub fn history(&self, key: &[u8]) -> Result<Vec<StoredLeaf>> {
         let mut leaves = Vec::new();
+        let mut reader = self.collection.ledger.reader();
         for entry in self.revision_entries(key)?.iter().rev() {
             supervision::check_cancelled()?;
-            leaves.push(self.hide_if_expired(self.collection.read(entry.seq)?)?);
+            let leaf = self.collection.read_leaf_with(&mut reader, entry.seq)?;
+            non_blocking::charge_examined_bytes(leaf.body_len as usize)?;
+            leaves.push(self.hide_if_expired(leaf)?);
         }
         Ok(leaves)
     }
@@ -368,6 +371,11 @@ pub struct ViewLeaves {
 }
 
 impl ViewLeaves {
+    /// No earlier leaf follows.
+    pub fn next_seq(&self) -> u64 {
+        self.next_seq
+    }
+
     /// Ends the iterator before `end_seq`, if it does not end earlier.
     fn ending_at(self, end_seq: u64) -> Self {
         ViewLeaves { end_seq: self.end_seq.min(end_seq), ..self }

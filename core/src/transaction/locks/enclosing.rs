@@ -91,6 +91,13 @@ impl EnclosingTransactions {
         EnclosingTransactions { functions: Vec::new(), ..self }
     }
 
+    /// The same list for a call through the transaction `id` of a server. Only the functions around its own wait for it.
+    pub fn around_remote(mut self, id: &str) -> Self {
+        let own_index = self.remote_ids.iter().position(|candidate| candidate == id);
+        self.remote_ids.truncate(own_index.unwrap_or(usize::MAX));
+        self
+    }
+
     /// Copies the list of the current thread, for a worker thread that does its work.
     pub fn current() -> EnclosingTransactions {
         CURRENT_TRANSACTIONS.with(|transactions| transactions.borrow().clone())

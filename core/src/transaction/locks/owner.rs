@@ -14,6 +14,7 @@ use super::types::{Deadline, LockMode, OwnerId};
 use super::wait_queues::WaitPurpose;
 use crate::collection::CollectionId;
 use crate::error::Result;
+use crate::host::non_blocking;
 
 /// An owner of locks. Dropping it releases them.
 #[derive(Debug)]
@@ -158,6 +159,7 @@ impl LockOwner {
         offer: Option<Offer>,
         deadline: Deadline,
     ) -> Result<()> {
+        non_blocking::check_may_block()?;
         match self.manager.lock_slow_path(self.id, lock, mode, offer, deadline) {
             SlowPathResult::Granted => self.held_locks.locks.push(lock),
             SlowPathResult::AlreadyHeld => {}

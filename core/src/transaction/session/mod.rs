@@ -36,6 +36,7 @@ use std::sync::{Arc, Weak};
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::host::memory::{Charging, TransactionMemory};
+use crate::host::non_blocking;
 use crate::host::supervision;
 use crate::host::suspension::{self, ResumableCall};
 use crate::host::sync::atomic::{AtomicU64, Ordering};
@@ -296,12 +297,17 @@ impl TransactionSession {
             // The locks outlast the call, and so do the iterators that it returns.
             Charging::UnderLock.keep();
         }
-        let mut inner = self.inner.try_lock().unwrap_or_else(|| {
-            // Another call of the transaction is running, and may need the processor permit of this thread.
-            supervision::release_cpu_permit();
-            self.inner.lock()
-        });
+        let mut inner = match self.inner.try_lock() {
+            Some(inner) => inner,
+            None => {
+                non_blocking::check_may_block()?;
+                // Another call of the transaction is running, and may need the processor permit of this thread.
+                supervision::release_cpu_permit();
+                self.inner.lock()
+            }
+        };
         while let Some((other_call, _)) = &inner.suspended_call {
+            non_blocking::check_may_block()?;
             // A strong reference to the other call could be its last one, and be dropped under the mutex.
             match (suspension::current_call(), other_call.strong_count() > 0) {
                 (Some(current), true) if Arc::as_ptr(&current) == other_call.as_ptr() => break,
@@ -339,7 +345,9 @@ impl TransactionSession {
             inner.suspended_call = Some((Arc::downgrade(&call), error.remarks().to_vec()));
             return error;
         }
-        if error.code() == Code::LockTimeout && suspension::check_not_cancelled().is_err() {
+        let is_cancelled =
+            error.code() == Code::LockTimeout && suspension::check_not_cancelled().is_err();
+        if is_cancelled || non_blocking::needs_blocking_retry() {
             return error;
         }
         let rejects_only_this_call = !inner.guests.is_empty()

@@ -7,6 +7,7 @@
 use sha2::{Digest, Sha256};
 
 use crate::error::{Code, Error, Result, check_limit};
+use crate::host::non_blocking;
 use crate::host::suspension::check_not_cancelled;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX};
 use crate::named_writes::written::{StagedPart, WrittenPart};
@@ -115,6 +116,10 @@ impl TransactionSession {
         // A cancelled write must not follow a later call. Its refusal leaves the transaction open.
         check_not_cancelled()
             .map_err(|error| Error::new(Code::PreconditionFailed, error.detail()))?;
+        // An attempt that has failed runs again, also if its error was handled.
+        if non_blocking::needs_blocking_retry() {
+            non_blocking::check_may_block()?;
+        }
         let prev_write = own_index_and_revision.map(|(index, _)| index);
         let prev_seq = newest_committed.map(|hit| hit.seq);
         let ordinal = inner.record_count;

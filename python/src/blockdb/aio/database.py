@@ -7,7 +7,8 @@ from typing import Any, Unpack, overload
 
 import blockdb
 from blockdb import results
-from blockdb._calls import awaited, finish_started, start
+from blockdb._calls import awaited, start
+from blockdb._futures import finish_started
 from blockdb._types import Key
 from blockdb.aio.collection import Collection
 from blockdb.aio.feeds import Changes, Watch

@@ -37,6 +37,8 @@ ARRAYS: dict[Any, Callable[[list[Any]], Any]] = {
 }
 """The types that are stored as arrays, each with the class of the value that a read returns."""
 OBJECTS = (dict, Mapping, MutableMapping)
+SINGLE_VALUES = {str, int, float, bool, bytes, datetime}
+"""The types that are stored and read as they are."""
 
 
 def reader(model: type[Any] | None) -> Reader | None:
@@ -68,8 +70,8 @@ def build(kind: Any, value: Any, leaf: Callable[[Any, Any], Any] | None = None) 
 
     Dataclasses can be nested, also in containers and unions. `leaf` converts the other values.
     """
-    if value is None:
-        return None
+    if value is None or (type(value) is kind and kind in SINGLE_VALUES):
+        return value
     if isinstance(kind, NewType):
         return build(kind.__supertype__, value, leaf)
     if isinstance(kind, TypeAliasType):

@@ -25,6 +25,8 @@ TEXT_TYPES = (UUID, date, time, IPv4Address, IPv6Address, IPv4Network, IPv6Netwo
 
 def as_text(value: Any) -> Any:
     """Returns the `str` that documents store for a value. Other values are returned unchanged."""
+    if type(value) is str:
+        return value
     if isinstance(value, Enum):
         text = as_text(value.value)
         return text if isinstance(text, str) else value

@@ -1,6 +1,7 @@
 """The names under which a model stores its fields, and the types of these fields."""
 
 import dataclasses
+import functools
 import re
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, NewType, Union, get_args, get_origin
@@ -111,6 +112,7 @@ def _value_kinds(kind: Any) -> list[Any]:
     return [item for each in members(kind) for item in item_kinds(each) or [each]]
 
 
+@functools.lru_cache(maxsize=1024)
 def stored_path(model: Any, path: str) -> str:
     """Replaces the attributes in a dotted path by the aliases under which they are stored."""
     kinds = [model]

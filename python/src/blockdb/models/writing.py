@@ -8,7 +8,7 @@ from typing import Any
 
 from blockdb import _native
 from blockdb.errors import InvalidArgument, NotFound
-from blockdb.models.building import Reader, reader
+from blockdb.models.building import SINGLE_VALUES, Reader, reader
 from blockdb.models.conversion import field_name, fields
 from blockdb.models.merging import Original
 from blockdb.models.naming import class_of, hidden_names, stored_kinds, stored_names
@@ -91,6 +91,8 @@ def _as_read(record: Any) -> _native.Record[Any]:
 
 def refuse_lost(given: Any, read: Any, stored: Any, path: str = "") -> None:
     """Raises an error if `read`, which the model has made of `stored`, lacks a part of `given`."""
+    if type(given) in SINGLE_VALUES:
+        return
     if isinstance(given, (list, tuple, deque)) and isinstance(read, (list, tuple, deque)):
         values = stored if isinstance(stored, list) else [None] * len(given)
         for index, parts in enumerate(zip(given, read, values, strict=False)):

@@ -108,6 +108,11 @@ impl OpenTransactions {
         OpenTransactions { spans_groups, ..self }
     }
 
+    /// Whether the database has several groups.
+    pub(crate) fn spans_groups(&self) -> bool {
+        self.spans_groups
+    }
+
     /// The same state for an authenticated caller.
     pub fn for_caller(&self, access_guard: &Arc<AccessGuard>) -> Self {
         let name = access_guard.principal.name.clone();

@@ -203,16 +203,17 @@ impl LedgerScan {
         let workers = view.collection.columns.workers();
         let chunk_len = leaves_per_chunk(view);
         let is_reverse = self.is_reverse;
+        let count_max = view.jump_over_removed(&mut self.remaining, is_reverse);
         let is_sequential = !scan_filter.may_parallelize
             || workers.count() == 1
-            || self.remaining.end - self.remaining.start < SEQUENTIAL_CHUNKS_MIN * chunk_len
+            || count_max < SEQUENTIAL_CHUNKS_MIN * chunk_len
             || !is_stored_locally(view, self.remaining.start);
         let count = self
             .started_leaves
             .clamp(SEQUENTIAL_CHUNKS_MIN * chunk_len, PREFILTER_CHUNKS_MAX * chunk_len);
         let mut seqs = take_leaves(
             &mut self.remaining,
-            if is_sequential { u64::MAX } else { count },
+            if is_sequential { count_max } else { count.min(count_max) },
             is_reverse,
         );
         let is_early = self.started_leaves < SEQUENTIAL_CHUNKS_MIN * chunk_len;

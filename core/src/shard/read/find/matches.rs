@@ -226,11 +226,6 @@ impl MatchIter {
         if let Some(tracker) = &view.mismatch_tracker {
             tracker.record_plan(plan, index.as_ref(), is_in_order && limit.is_some());
         }
-        let batch_max = limit
-            .map_or(BATCH_RECORDS_MAX, |limit| limit.clamp(1, BATCH_RECORDS_MAX as u64) as usize);
-        // If each entry is a result, a small limit is one batch. Growing batches would read beyond it.
-        let is_one_batch =
-            plan.residual_filter.matches_everything() && limit == Some(batch_max as u64);
         let may_read_old_revisions = matches!(
             plan.access,
             QueryAccessPath::Ledger { .. }
@@ -242,7 +237,7 @@ impl MatchIter {
             is_covered: plan.is_covered,
             superseded: (may_read_old_revisions && view.hides_old_revisions()).then(Arc::default),
         };
-        Ok(MatchIter {
+        let mut matches = MatchIter {
             path: AccessPath::new(
                 view,
                 plan,
@@ -261,11 +256,45 @@ impl MatchIter {
             residual,
             is_in_order,
             batch: LeafBatch::default(),
-            batch_size: if is_one_batch { batch_max } else { batch_max.min(8) },
-            batch_max,
+            batch_size: 0,
+            batch_max: 0,
             may_parallelize: true,
             read_counts: ReadCounts::default(),
-        })
+        };
+        matches.set_limit(limit);
+        Ok(matches)
+    }
+
+    /// Chooses the sizes of batches for a caller that takes at most `limit` further matches.
+    pub fn set_limit(&mut self, limit: Option<u64>) {
+        self.batch_max = limit.unwrap_or(u64::MAX).clamp(1, BATCH_RECORDS_MAX as u64) as usize;
+        // If each entry is a result, a small limit is one batch. Growing batches would read beyond it.
+        let is_one_batch =
+            self.residual.filter.matches_everything() && limit == Some(self.batch_max as u64);
+        self.batch_size = if is_one_batch { self.batch_max } else { self.batch_max.min(8) };
+    }
+
+    /// Whether the filter needs only index entries, and no documents.
+    pub fn is_decided_by_entries(&self) -> bool {
+        matches!(self.path, AccessPath::Index(_) | AccessPath::Postings(_))
+            && self.residual.is_covered
+    }
+
+    /// Passes up to `count_max` matches, and returns their number. Only if they
+    /// [are decided by entries](MatchIter::is_decided_by_entries), and before the first one is read.
+    pub fn skip_entries(&mut self, count_max: u64) -> Result<u64> {
+        let MatchIter { view, residual, path, read_counts, .. } = self;
+        let mut count = 0;
+        while count < count_max
+            && let Some((seq, is_match)) = path.next_entry(residual)?
+        {
+            read_counts.entry_count += 1;
+            let is_visible = is_match
+                && (residual.superseded.is_none()
+                    || view.collection.is_newest_revision(seq, view.end_seq)?);
+            count += u64::from(is_visible);
+        }
+        Ok(count)
     }
 
     /// Returns the next matching record. Only for matches that were prepared without `value_targets`.
@@ -524,15 +553,8 @@ impl MatchIter {
 
     /// Counts the matches. If index entries are enough to evaluate the filter, no records are read.
     pub fn count(mut self) -> Result<u64> {
-        let mut count = 0;
-        if matches!(self.path, AccessPath::Index(_) | AccessPath::Postings(_))
-            && self.residual.is_covered
-            && self.residual.superseded.is_none()
-        {
-            while let Some((_, is_match)) = self.path.next_entry(&self.residual)? {
-                count += u64::from(is_match);
-            }
-            return Ok(count);
+        if self.is_decided_by_entries() {
+            return self.skip_entries(u64::MAX);
         }
         let workers = self.view.collection.columns.workers().clone();
         let counts = self.fold_parallel(&workers, u64::default, |count, matches| {

@@ -288,6 +288,20 @@ impl QueryExecution {
         self.remaining == Some(0)
     }
 
+    /// Omits up to `count` of the first results, if their index entries show that they match. Returns their number.
+    pub fn skip_entries(&mut self, count: u64) -> Result<u64> {
+        let ResultSource::Direct { matches, skip_through: None } = &mut self.source else {
+            return Ok(0);
+        };
+        if count == 0 || !matches.is_decided_by_entries() {
+            return Ok(0);
+        }
+        let skipped_count = matches.skip_entries(count.min(self.remaining.unwrap_or(count)))?;
+        self.remaining = self.remaining.map(|remaining| remaining - skipped_count);
+        matches.set_limit(self.remaining);
+        Ok(skipped_count)
+    }
+
     /// Returns how many index entries and records were read so far.
     pub fn read_counts(&self) -> ReadCounts {
         match &self.source {
