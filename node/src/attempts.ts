@@ -35,15 +35,16 @@ function beginTurn(begunMs: number): Turn {
   return { begunMs, ended }
 }
 
-/** Runs a read on this thread. Returns `null` if it needs another one. */
+/** Runs a call on this thread. Returns `null` if it needs another one. With `inNextTurn`, its result always waits. */
 export function attempt(
   handle: Handle,
   { bytes, length }: Written,
+  inNextTurn = false,
 ): Reader | Handle | Promise<Buffer | Handle> | null {
   if (othersMs >= OTHERS_MS_MAX) return null
   const nowMs = performance.now()
   const answer = handle.attempt(bytes, length)
-  const isLate = turn !== undefined && nowMs - turn.begunMs >= AT_ONCE_MS_MAX
+  const isLate = inNextTurn || (turn !== undefined && nowMs - turn.begunMs >= AT_ONCE_MS_MAX)
   if (isLate || answer === null) othersMs += performance.now() - nowMs
   // Each read of a server ends here. Waiting for the end of its turn would cost the loop another system call.
   if (answer === null && othersMs < OTHERS_MS_MAX) return null

@@ -162,6 +162,14 @@ async function finishStarted(handle: Handle): Promise<void> {
   }
 }
 
+/** A step stays pending until the next turn of the event loop, so that a commit notices if nothing has awaited it. */
+function attemptStep(handle: Handle, request: Written): Promise<Buffer | Handle> | null {
+  const answer = attempt(handle, request, true) as Promise<Buffer | Handle> | null
+  if (answer === null) return null
+  pending.set(handle, (pending.get(handle) ?? 0) + 1)
+  return answer.finally(() => pending.set(handle, (pending.get(handle) as number) - 1))
+}
+
 /** Returns the response or its promise. Decode a response that is not a promise before the next request. */
 export function carryOut(asked: Request): Reader | Handle | Promise<Buffer | Handle> {
   const { handle, operation, collection, with: args, options } = asked
@@ -169,11 +177,11 @@ export function carryOut(asked: Request): Reader | Handle | Promise<Buffer | Han
     return finishStarted(handle).then(() => send(handle, written(operation), {}))
   }
   const request = written(operation, collection, args?.())
-  // A step must not pass an earlier call of its transaction.
-  const isShort = asked.isInTransaction
-    ? SHORT_STEPS.has(operation) && !pending.get(handle) && !asked.limit?.interruption
-    : SHORT_CALLS.has(operation)
-  const answer = isShort && !options?.signal ? attempt(handle, request) : null
+  const isShort = (asked.isInTransaction ? SHORT_STEPS : SHORT_CALLS).has(operation)
+  const mayAttempt = isShort && !options?.signal && !asked.limit?.interruption
+  const answer = mayAttempt
+    ? (asked.isInTransaction ? attemptStep : attempt)(handle, request)
+    : null
   return answer ?? send(handle, request, asked, WRITES.includes(operation))
 }
 

@@ -68,7 +68,7 @@ def test_close_awaits_the_calls_that_were_started(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # After a pause of the machine, `close` would take the calls for stuck.
-    monkeypatch.setattr("blockdb._calls.CLOSE_PATIENCE_S", TIMEOUT)
+    monkeypatch.setattr("blockdb._futures.CLOSE_PATIENCE_S", TIMEOUT)
 
     async def main() -> None:
         db = await aio.open(folder / "db")

@@ -39,7 +39,7 @@ def signals_during_count(handler: Callable[[], object]) -> Iterator[None]:
 def longer_and_longer_counts(db: blockdb.Database) -> Iterator[Callable[[], None]]:
     """Yields calls that check their results, each with twice the records of the last."""
     texts = db.create_collection("texts", columns="-*")
-    absent = [{"text": {"$regex": f"(x|y)+{number}z"}} for number in range(50)]
+    slow: list[blockdb.Filter] = [{"text": {"$regex": f"(x|y)+{it}z"}} for it in range(50)]
     total = 0
     for _ in range(10):
         added = max(total, 1000)
@@ -47,7 +47,7 @@ def longer_and_longer_counts(db: blockdb.Database) -> Iterator[Callable[[], None
         total += added
 
         def count(expected: int = total // 2) -> None:
-            assert texts.count({"$or": absent}) == expected
+            assert texts.count({"$or": slow}) == expected
 
         yield count
     pytest.fail("no count was long enough")

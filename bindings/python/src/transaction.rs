@@ -163,7 +163,9 @@ impl Transaction {
             && !txn.database.is_remote
             && let Some(result) = mode.attempt(py, || operation(&txn.transaction))
         {
-            return result;
+            static IN_NEXT_TURN: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+            let in_next_turn = IN_NEXT_TURN.import(py, "blockdb._futures", "in_next_turn")?;
+            return Ok(in_next_turn.call1((result?,))?.unbind());
         }
         mode.call_lightweight(py, timeout, move || operation(&txn.transaction))
     }

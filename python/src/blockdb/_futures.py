@@ -4,7 +4,7 @@ import asyncio
 import threading
 import time
 import weakref
-from collections.abc import Generator
+from collections.abc import Awaitable, Generator
 from typing import Any
 
 from blockdb import _native
@@ -89,6 +89,13 @@ async def ready[T](result: T) -> T:
     if time.monotonic() > _thread.turn_end_s:
         await asyncio.sleep(0)
         _thread.turn_end_s = time.monotonic() + TURN_S
+    return result
+
+
+async def in_next_turn[T](step: Awaitable[T]) -> T:
+    """Delays the end of a transaction's step, so that the commit sees a task that makes steps."""
+    result = await step
+    await asyncio.sleep(0)
     return result
 
 

@@ -112,7 +112,6 @@ def _value_kinds(kind: Any) -> list[Any]:
     return [item for each in members(kind) for item in item_kinds(each) or [each]]
 
 
-@functools.lru_cache(maxsize=1024)
 def stored_path(model: Any, path: str) -> str:
     """Replaces the attributes in a dotted path by the aliases under which they are stored."""
     kinds = [model]
@@ -149,11 +148,17 @@ def warn_of_aliases(model: type[Any] | None, filter: object) -> None:
 
 
 def _warn_of_alias(model: Any, path: str) -> None:
+    if message := _alias_advice(model, path):
+        warn(message, path, 0, False)
+
+
+@functools.lru_cache(maxsize=1024)
+def _alias_advice(model: Any, path: str) -> str | None:
     for name, alias in zip(path.split("."), stored_path(model, path).split("."), strict=False):
         if name != alias:
-            message = f"the model stores {name!r} as {alias!r}; use this name in place of it"
-            warn(f"{message} in {path!r}", path, 0, False)
-            return
+            advice = f"use this name in place of it in {path!r}"
+            return f"the model stores {name!r} as {alias!r}; {advice}"
+    return None
 
 
 def check_sort_key(model: type[Any] | None, key: str) -> None:
