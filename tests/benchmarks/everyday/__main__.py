@@ -87,8 +87,9 @@ def load(own: Client, peer: Client, workload: Workload) -> Row:
     for request in batched(batches, BATCHES_PER_REQUEST, strict=False):
         for number, client in enumerate((own, peer)):
             seconds[number] += client.seconds("load", list(request))
+    notes = workload.first_notes()
     for client in (own, peer):
-        client.results("load_notes", [workload.first_notes()])
+        client.results("load_notes", [notes])
         client.results("open_account", workload.first_accounts())
         client.results("update", workload.first_updates())
         client.results("settle", [None])
