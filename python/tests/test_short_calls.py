@@ -106,3 +106,26 @@ def test_a_program_without_reports_or_await_does_not_import_their_modules() -> N
         print(blockdb.results.CommitInfo.__name__)
     """
     assert check_output([sys.executable, "-c", program], text=True).split() == ["[]", "CommitInfo"]
+
+
+@pytest.mark.parametrize("turns", range(6))
+def test_a_transaction_commits_no_part_of_a_task_that_it_has_not_awaited(
+    folder: Path, turns: int
+) -> None:
+    async def write(tx: aio.Transaction) -> None:
+        for number in range(100):
+            await tx["events"].get(str(number))
+            await tx["events"].insert({}, key=str(number))
+
+    async def main() -> None:
+        async with aio.open(folder) as db:
+            events = await db.create_collection("events")
+            with pytest.raises(blockdb.InvalidArgument, match="await each call"):
+                async with db.transaction() as tx:
+                    task = asyncio.create_task(write(tx))
+                    for _ in range(turns):
+                        await asyncio.sleep(0)
+            await asyncio.gather(task, return_exceptions=True)
+            assert await events.count() == 0
+
+    asyncio.run(main())

@@ -12,6 +12,7 @@ from blockdb._calls import awaited, enter, leave, start
 from blockdb._lazy import read_ahead_async
 from blockdb._native import Record
 from blockdb._types import Key
+from blockdb._unfinished import refuse_unfinished, values_in
 from blockdb._update import Update
 from blockdb.aio.records import Query, Records, TransactionFind, TransactionScan
 from blockdb.errors import InvalidArgument
@@ -19,30 +20,36 @@ from blockdb.filters import Filter
 from blockdb.transaction import WRITTEN, Handle, Item, StatementEnd, keyed
 
 
-def _write[Method: Callable[..., Coroutine[Any, Any, Any]]](method: Method) -> Method:
+def _noted[Method: Callable[..., Coroutine[Any, Any, Any]]](method: Method) -> Method:
     """Notes each call of a method, so that the commit can see whether it has been awaited."""
 
     @functools.wraps(method)
     def call(self: Any, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
-        write = method(self, *args, **kwargs)
-        self._writes.append(write)
-        return write
+        while self._calls and _has_ended(self._calls[-1]):
+            self._calls.pop()
+        started = method(self, *args, **kwargs)
+        self._calls.append(started)
+        return started
 
     return cast(Method, call)
+
+
+def _has_ended(call: Coroutine[Any, Any, Any]) -> bool:
+    return inspect.getcoroutinestate(call) == inspect.CORO_CLOSED
 
 
 class TransactionCollection[D = dict[str, Any]]:
     """Like `blockdb.TransactionCollection`, with awaitable methods."""
 
     def __init__(
-        self, twin: blockdb.TransactionCollection[D], writes: list[Coroutine[Any, Any, Any]]
+        self, twin: blockdb.TransactionCollection[D], calls: list[Coroutine[Any, Any, Any]]
     ) -> None:
         self._twin = twin
-        self._writes = writes
+        self._calls = calls
         self.name = twin.name
 
-    count = awaited(blockdb.TransactionCollection.count)
-    aggregate = awaited(blockdb.TransactionCollection.aggregate)
+    count = _noted(awaited(blockdb.TransactionCollection.count))
+    aggregate = _noted(awaited(blockdb.TransactionCollection.aggregate))
 
     @overload
     async def insert(
@@ -54,7 +61,7 @@ class TransactionCollection[D = dict[str, Any]]:
     @overload
     async def insert(self, document: D | Record[Any], key: Key | None = ...) -> str: ...
 
-    @_write
+    @_noted
     async def insert(self, document: Any, key: Key | None = None) -> str:
         """`blockdb.TransactionCollection.insert`"""
         return await start(self._twin.insert, document, key)
@@ -70,7 +77,7 @@ class TransactionCollection[D = dict[str, Any]]:
     @overload
     async def put(self, key: Key, document: D | Record[Any], expect: int | None = ...) -> str: ...
 
-    @_write
+    @_noted
     async def put(self, key: Key, document: Any, expect: int | None = None) -> str:
         """`blockdb.TransactionCollection.put`"""
         return await start(self._twin.put, key, document, expect)
@@ -83,7 +90,7 @@ class TransactionCollection[D = dict[str, Any]]:
     @overload
     async def insert_many(self, items: Iterable[Item[D]]) -> list[str]: ...
 
-    @_write
+    @_noted
     async def insert_many(self, items: Iterable[Any]) -> list[str]:
         """`blockdb.TransactionCollection.insert_many`"""
         keys: list[str] = []
@@ -95,7 +102,7 @@ class TransactionCollection[D = dict[str, Any]]:
             raise
         return keys
 
-    @_write
+    @_noted
     async def update(
         self,
         key: Key,
@@ -110,7 +117,7 @@ class TransactionCollection[D = dict[str, Any]]:
             changed = await changed if isinstance(changed, Awaitable) else changed
             return await start(update.write, self._twin._native, changed)
 
-    @_write
+    @_noted
     async def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:
         """`blockdb.TransactionCollection.get_or_insert`"""
         found = await self.get(key, for_update=True)
@@ -119,10 +126,12 @@ class TransactionCollection[D = dict[str, Any]]:
             assert found is not None
         return found
 
+    @_noted
     async def get(self, key: Key, *, for_update: bool = False) -> Record[D] | None:
         """`blockdb.TransactionCollection.get`"""
         return await start(self._twin.get, key, for_update=for_update)
 
+    @_noted
     async def find_one(self, filter: Filter, *, sort: str | Sequence[str] = ()) -> Record[D] | None:
         """`blockdb.TransactionCollection.find_one`"""
         return await self.find(filter, sort=sort).first()
@@ -180,7 +189,7 @@ class Transaction:
 
     def __init__(self, twin: blockdb.Transaction) -> None:
         self._twin = twin
-        self._writes: list[Coroutine[Any, Any, Any]] = []
+        self._calls: list[Coroutine[Any, Any, Any]] = []
         self.id = twin.id
 
     @property
@@ -204,7 +213,7 @@ class Transaction:
 
     def collection(self, name: Any = "default", model: Any = None) -> TransactionCollection[Any]:
         """`blockdb.Transaction.collection`"""
-        return TransactionCollection(self._twin.collection(name, model), self._writes)
+        return TransactionCollection(self._twin.collection(name, model), self._calls)
 
     @overload
     def __getitem__(self, name: str) -> TransactionCollection: ...
@@ -225,18 +234,22 @@ class Transaction:
         return None if twin is None else Transaction(twin)
 
     async def commit(self) -> results.CommitInfo:
-        """`blockdb.Transaction.commit`. If a write has not been awaited, it rolls back instead."""
-        await self._refuse_running_writes()
+        """`blockdb.Transaction.commit`. If a call has not been awaited, it rolls back instead."""
+        await self._refuse_running_calls()
         return await start(self._twin.commit)
 
-    async def _refuse_running_writes(self) -> None:
-        states = map(inspect.getcoroutinestate, self._writes)
-        if any(state != inspect.CORO_CLOSED for state in states) and self.state == "active":
+    async def _refuse_running_calls(self) -> None:
+        try:
+            # A task that was only created makes its first call now.
+            await asyncio.sleep(0)
+            if not all(map(_has_ended, self._calls)) and self.state == "active":
+                raise InvalidArgument(
+                    "a call of the transaction has not ended, so nothing was committed; await each "
+                    "call of tx, and each task that makes one"
+                )
+        except BaseException:
             await asyncio.shield(start(self._twin.rollback))
-            raise InvalidArgument(
-                "a write of the transaction has not ended, so nothing was committed; await each "
-                "call of tx, and each task that makes one"
-            )
+            raise
 
     rollback = awaited(blockdb.Transaction.rollback)
 
@@ -255,7 +268,7 @@ class Transaction:
         if is_outermost := self._twin._leave(is_first):
             leave(self._twin._native)
             if kind is None:
-                await self._refuse_running_writes()
+                await self._refuse_running_calls()
         ending = start(self._twin._end, kind, is_outermost)
         # It is missing if the caller has ended the transaction, or an outer statement will.
         if ending is not None:
@@ -304,7 +317,8 @@ async def transact[T](
         try:
             async with tx:
                 result = await function(tx)
-                await tx._refuse_running_writes()
+                refuse_unfinished(values_in(result))
+                await tx._refuse_running_calls()
                 result = await read_ahead_async(result, tx._twin._native)
             return result
         except Exception as error:
