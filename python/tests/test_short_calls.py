@@ -10,6 +10,7 @@ from subprocess import check_output
 from types import FrameType
 
 import pytest
+from waiting import yield_to_loop
 
 import blockdb
 from blockdb import aio
@@ -124,7 +125,7 @@ def test_a_transaction_commits_no_part_of_a_task_that_it_has_not_awaited(
                 async with db.transaction() as tx:
                     task = asyncio.create_task(write(tx))
                     for _ in range(turns):
-                        await asyncio.sleep(0)
+                        await yield_to_loop()
             await asyncio.gather(task, return_exceptions=True)
             assert await events.count() == 0
 
