@@ -125,7 +125,7 @@ impl HealthMonitor {
         AlertInputs::measure(server, report, &start_totals, &totals, &mut self.voter_outages)
     }
 
-    /// Updates the metrics, and logs each alert that was raised or cleared since the last report.
+    /// Updates the metrics, and logs each alert that was raised, cleared or given another cause since the last report.
     fn update_metrics_and_log_alerts(&self, server: &ServerContext, report: &HealthReport) {
         for (name, check) in &report.checks {
             server.metrics.set_check(name, check);
@@ -133,22 +133,29 @@ impl HealthMonitor {
         let previous_report = server.health.load();
         for alert in Alert::ALL {
             let raised = report.alerts.iter().find(|raised| raised.alert == *alert);
-            let was_raised = previous_report.alerts.iter().any(|raised| raised.alert == *alert);
+            let previous = previous_report.alerts.iter().find(|raised| raised.alert == *alert);
+            let is_known = |detail| previous.is_some_and(|it| has_same_words(&it.detail, detail));
             server.metrics.set_alert(*alert, raised.is_some());
             let name = alert.as_str();
             let severity = alert.severity().as_str();
             match raised {
-                Some(RaisedAlert { detail, .. }) if !was_raised => match alert.severity() {
+                Some(RaisedAlert { detail, .. }) if !is_known(detail) => match alert.severity() {
                     Severity::Critical => tracing::error!(alert = name, severity, "{detail}"),
                     Severity::Warning => tracing::warn!(alert = name, severity, "{detail}"),
                 },
-                None if was_raised => {
+                None if previous.is_some() => {
                     tracing::info!(alert = name, severity, "the alert is cleared")
                 }
                 _ => {}
             }
         }
     }
+}
+
+/// Whether two details of an alert differ only in their figures, such as a time that grows.
+fn has_same_words(first: &str, second: &str) -> bool {
+    let is_word = |part: &&str| !part.contains(|it: char| it.is_ascii_digit());
+    first.split(' ').filter(is_word).eq(second.split(' ').filter(is_word))
 }
 
 /// The time between the first and the last round of `history` that has found new failed requests.
@@ -211,6 +218,13 @@ pub async fn wait_for_failure(server: &ServerContext) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_alert_has_another_cause_if_more_than_its_figures_differ() {
+        let lag = |seconds: u32| format!("the backup lacks {seconds} seconds. Also, it is local");
+        assert!(has_same_words(&lag(11), &lag(118)));
+        assert!(!has_same_words("it is local", &lag(11)));
+    }
 
     #[test]
     fn the_span_of_failures_ends_with_the_last_round_that_found_one() {
