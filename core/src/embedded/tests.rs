@@ -76,9 +76,9 @@ fn only_a_short_query_by_an_index_is_answered_without_blocking_and_counted() {
     let db = Db::open(":memory:").unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     events.create_index("by_user", &["user"], Default::default()).unwrap();
-    events.insert_many((0..10_000).map(|n| doc! { "user": n % 10 })).unwrap();
+    events.insert_many((0..30_000).map(|n| doc! { "user": n % 10 })).unwrap();
     events.insert(doc! { "user": 10, "text": "x".repeat(300_000) }).unwrap();
-    assert_eq!(events.find(doc! { "user": 1 }).unwrap().all().unwrap().len(), 1000);
+    assert_eq!(events.find(doc! { "user": 1 }).unwrap().all().unwrap().len(), 3000);
     let non_blocking_count = |filter: Document, limit: u64| {
         try_non_blocking(|| events.find(filter)?.limit(limit).all()).map(|all| all.unwrap().len())
     };
