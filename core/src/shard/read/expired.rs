@@ -17,7 +17,7 @@ use crate::shard::read::holds::ActiveHold;
 use crate::shard::state::CollectionView;
 
 const DAY_US: i64 = 86_400_000_000;
-/// Reading a shorter run of erased records costs less than beginning anew after it.
+/// Reading a shorter run of erased records costs less than starting a new read after it.
 const JUMP_LEAVES_MIN: u64 = 64;
 
 /// A number of days in microseconds.
